@@ -99,8 +99,8 @@ impl Archiving {
         Ok(Arc::new(Self {
             now,
             clock,
+            shelf: Arc::new(Shelf::new(reader, runtime, config.kept)),
             config,
-            shelf: Arc::new(Shelf::new(reader, runtime)),
             metrics,
             progress: Mutex::default(),
             wanted: Notify::new(),
@@ -221,15 +221,6 @@ impl Archiving {
             Ok(()) | Err(ArchiveError::Exists(_)) => Ok(()),
             Err(error) => Err(error.into()),
         }
-    }
-
-    /// Makes this cluster the owner. Whether it was not before.
-    async fn take_over(&self, cluster: ClusterId) -> anyhow::Result<bool> {
-        let (number, is_own) = self.owner(cluster).await?;
-        if !is_own {
-            self.own(cluster, number + 1).await?;
-        }
-        Ok(!is_own)
     }
 
     /// Begins a round now.

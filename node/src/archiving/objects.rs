@@ -1,5 +1,7 @@
 //! Makes objects of a shard's samples, and uploads them while they are made.
 
+use std::sync::Arc;
+
 use anyhow::{Context as _, anyhow};
 use saturn_archive::{Bucket, ObjectSummary, ObjectWriter};
 use saturn_cluster::Cluster;
@@ -19,7 +21,7 @@ pub(super) async fn upload(
     bucket: &Bucket,
     (engine, cluster): (&Engine, &Cluster),
     (shard, span, name): (ShardId, Span, String),
-    before: Option<Rows>,
+    before: Option<Arc<Rows>>,
 ) -> anyhow::Result<Option<ArchivedObject>> {
     let (pieces, received) = mpsc::channel(PIECES_WAITING);
     let deleted_through = engine.deleted_through(shard);
@@ -68,7 +70,7 @@ pub(super) async fn upload(
 fn make(
     engine: &Engine,
     (shard, span): (ShardId, Span),
-    before: Option<Rows>,
+    before: Option<Arc<Rows>>,
     mut writer: ObjectWriter,
     pieces: &mpsc::Sender<Option<Vec<u8>>>,
 ) -> Result<(ArchivedSpan, ObjectSummary, Vec<u8>), StorageError> {

@@ -4,10 +4,11 @@
 //! hours add up to the whole.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use saturn_archive::TableWriter;
 use saturn_model::{SeriesColumns, ShardId, TenantId, is_stale_nan};
-use saturn_storage::{Engine, StorageError};
+use saturn_storage::{Engine, Rows, StorageError};
 
 use super::stored::{DAY_MS, Span};
 
@@ -64,16 +65,18 @@ fn hours(columns: &SeriesColumns, start: i64) -> Vec<Hour> {
     hours
 }
 
-/// The tables of a day, one for each of the tenants that has samples. Blocks.
+/// The tables of a day, one for each of the tenants that has samples. `before`: the archive's pages of it. Blocks.
 pub(super) fn tables(
     engine: &Engine,
     (shard, day): (ShardId, Span),
+    before: Option<&Arc<Rows>>,
     tenants: &BTreeSet<TenantId>,
 ) -> Result<BTreeMap<TenantId, Vec<u8>>, StorageError> {
     let invalid = |error: saturn_archive::ArchiveError| StorageError::Invalid { reason: error.to_string() };
     let mut tables: BTreeMap<TenantId, TableWriter<Vec<u8>>> = BTreeMap::new();
     let start = day.start.0;
-    engine.snapshot(shard).each_series(start - BEFORE_MS..=start + DAY_MS, |tenant, columns| {
+    let range = start - BEFORE_MS..=start + DAY_MS;
+    engine.snapshot(shard).each_series(range, (day.start, before), |tenant, columns| {
         if !tenants.contains(tenant) {
             return Ok(());
         }

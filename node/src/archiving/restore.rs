@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Archiving;
 use super::shelf::{of_kind, summary, text};
-use super::stored::{CLUSTER, ROWS, Span, listed, replace, revision_of};
+use super::stored::{CLUSTER, ROWS, Span, catalogue_at, listed, replace, revision_of};
 use crate::life::Serving;
 
 /// The row that says that a group has its rows back.
@@ -36,7 +36,7 @@ pub(crate) struct Order {
     at_ms: Option<i64>,
     /// Of older days only a few samples come back. The others are read in the archive.
     samples_from_ms: i64,
-    /// To which cluster the rows of groups are new. `None`: they stay as they are.
+    /// Names the takeover of the archive: each group gets its rows back once for it. `None`: this cluster began the archive.
     token: Option<String>,
 }
 
@@ -50,7 +50,10 @@ impl Archiving {
     ) -> anyhow::Result<Order> {
         let own = serving.cluster.settings()?;
         let (_, index) = self.latest(ShardId(0), at_ms).await?;
-        let stored = index.objects.get(CLUSTER).context("the archive does not say which cluster wrote it")?;
+        let stored = index.objects.get(CLUSTER).context(match at_ms {
+            Some(_) => "the archive has no state of that time: name a later one with --at",
+            None => "the archive is empty: check --archive.url",
+        })?;
         let settings: ClusterSettings =
             serde_json::from_slice(&self.shelf.reader.bucket().read(&stored.name).await?)?;
         if settings.shards != own.shards {
@@ -61,13 +64,16 @@ impl Archiving {
                 settings.shards
             );
         }
-        let is_new = self.take_over(own.cluster).await?;
-        if is_new {
+        let (mut owner, is_own) = self.owner(own.cluster).await?;
+        if !is_own {
+            // In this order, a restore that breaks off here begins anew.
             serving.cluster.take_settings(&settings).await?;
+            owner += 1;
+            self.own(own.cluster, owner).await?;
         }
         let samples_ms = i64::try_from(samples.as_millis()).unwrap_or(i64::MAX);
         let samples_from_ms = self.clock.now_ms().saturating_sub(samples_ms);
-        let token = is_new.then(|| uuid::Uuid::new_v4().to_string());
+        let token = (owner > 1).then(|| owner.to_string());
         Ok(Order { at_ms, samples_from_ms, token })
     }
 
@@ -76,9 +82,10 @@ impl Archiving {
         let bucket = self.shelf.reader.bucket();
         let all = bucket.list(&ArchiveCatalogue::folder(shard)).await?;
         let highest = all.iter().filter_map(|found| revision_of(&found.name)).max().unwrap_or(0);
-        let then = all.iter().rev().find(|found| at_ms.is_none_or(|at_ms| found.written_ms <= at_ms));
-        let Some(then) = then else { return Ok((highest, ArchiveIndex::default())) };
-        let catalogue: ArchiveCatalogue = serde_json::from_slice(&bucket.read(&then.name).await?)?;
+        let Some(then) = catalogue_at(&all, shard, at_ms.unwrap_or(i64::MAX)) else {
+            return Ok((highest, ArchiveIndex::default()));
+        };
+        let catalogue: ArchiveCatalogue = serde_json::from_slice(&bucket.read(then).await?)?;
         Ok((highest, catalogue.index))
     }
 
@@ -199,6 +206,8 @@ impl Archiving {
         }
         let mut index = ArchiveIndex::default();
         for (key, object) in then.objects {
+            // This cluster counts its deletions from the beginning.
+            let object = ArchivedObject { deleted_through: 0, ..object };
             rows.extend(replace(&mut index, (&key, Some(object)), 0));
         }
         // What comes now is later than all that was.

@@ -26,6 +26,7 @@ pub(crate) struct Shelf {
     pub(super) reader: Reader,
     /// Where requests run; the engine waits for them.
     runtime: Handle,
+    kept: Option<Duration>,
     shards: RwLock<HashMap<ShardId, Stored>>,
     /// When it did not answer.
     failed: Mutex<Option<Instant>>,
@@ -36,8 +37,8 @@ pub(super) fn summary(object: &ArchivedObject) -> ObjectSummary {
 }
 
 impl Shelf {
-    pub(super) fn new(reader: Reader, runtime: Handle) -> Self {
-        Self { reader, runtime, shards: RwLock::default(), failed: Mutex::default() }
+    pub(super) fn new(reader: Reader, runtime: Handle, kept: Option<Duration>) -> Self {
+        Self { reader, runtime, kept, shards: RwLock::default(), failed: Mutex::default() }
     }
 
     pub(super) fn runtime(&self) -> &Handle {
@@ -89,12 +90,13 @@ impl Shelf {
             return Err("it did not answer a moment ago".into());
         }
         let read = self.runtime.block_on(async { tokio::time::timeout(limit, reading).await });
-        let read = match read {
+        // One damaged object says nothing about the others.
+        let is_away = matches!(read, Err(_) | Ok(Err(ArchiveError::Unavailable { .. })));
+        *self.failed.lock() = is_away.then(Instant::now);
+        match read {
             Ok(read) => read.map_err(|error| text(&error)),
             Err(_) => Err(format!("it did not answer within {} s", limit.as_secs())),
-        };
-        *self.failed.lock() = read.is_err().then(Instant::now);
-        read
+        }
     }
 
     /// Some rows of an object, by their keys.
@@ -128,6 +130,10 @@ impl Archive for Shelf {
 
     fn deleted_through(&self, shard: ShardId, day: TimestampMs) -> Option<u64> {
         self.object(shard, day).map(|object| object.deleted_through)
+    }
+
+    fn kept(&self) -> Option<Duration> {
+        self.kept
     }
 
     fn release_before(&self, shard: ShardId) -> TimestampMs {

@@ -17,6 +17,7 @@
 //! shards/0017/catalogue/000000042                       all objects of the shard, as of a revision
 //! ```
 
+use saturn_archive::Listed;
 use saturn_cluster::Row;
 use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
 use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject, ClusterId};
@@ -156,6 +157,13 @@ pub(super) fn catalogue(shard: ShardId, revision: u64) -> String {
     format!("{}/{revision:09}", ArchiveCatalogue::folder(shard))
 }
 
+/// The name of the shard's catalogue that was the latest at some time. `objects` are sorted by name.
+pub(super) fn catalogue_at(objects: &[Listed], shard: ShardId, at_ms: i64) -> Option<&str> {
+    let folder = ArchiveCatalogue::folder(shard);
+    let found = objects.iter().rfind(|found| found.name.starts_with(&folder) && found.written_ms <= at_ms);
+    found.map(|found| found.name.as_str())
+}
+
 /// A name that nobody has used.
 pub(super) fn new_name(shard: ShardId, key: &str, (cluster, term): (ClusterId, u64)) -> String {
     let random = uuid::Uuid::new_v4().simple().to_string();
@@ -225,5 +233,14 @@ mod tests {
         index.replaced.remove("o1");
         assert_eq!(write(vec![forget("o1")]), index);
         assert!(index.objects.is_empty() && index.replaced.contains_key("o2"));
+    }
+
+    #[test]
+    fn an_old_catalogue_counts_until_the_next_one() {
+        let shard = ShardId(1);
+        let objects = [(catalogue(shard, 1), 10), (catalogue(shard, 2), 90), (folder(shard) + "/rows.x", 20)];
+        let objects = objects.map(|(name, written_ms)| Listed { name, bytes: 0, written_ms });
+        let at = |at_ms| catalogue_at(&objects, shard, at_ms).and_then(revision_of);
+        assert_eq!([at(9), at(89), at(90)], [None, Some(1), Some(2)]);
     }
 }

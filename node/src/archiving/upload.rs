@@ -1,6 +1,7 @@
 //! What the leader of a shard's Raft group does for the archive, step by step as `ring/src/records/archive.rs` says.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
@@ -15,8 +16,8 @@ use sha2::{Digest as _, Sha256};
 use super::objects;
 use super::shelf::of_kind;
 use super::stored::{
-    CLUSTER, PREFIX, ROWS, Span, Stored, catalogue, folder, forget, listed, new_name, replace, revision_of,
-    term_of,
+    CLUSTER, PREFIX, ROWS, Span, Stored, catalogue, catalogue_at, folder, forget, listed, new_name, replace,
+    revision_of, term_of,
 };
 use super::{Archiving, REPLACED_KEPT_MS, open_table};
 use crate::life::Serving;
@@ -169,21 +170,26 @@ impl<'a> Shard<'a> {
             Some(object) if engine.is_thinned(shard, span.start) => {
                 let pages =
                     self.archiving.shelf.rows_of(object, |all| of_kind(all, ArchivedRow::Page)).await?;
-                Some(pages)
+                Some(Arc::new(pages))
             }
             _ => None,
         };
         let name = new_name(shard, &key, (self.cluster, self.lead.term()));
-        let uploaded = self.upload((span, name), before).await?;
+        let from = (engine, &self.serving.cluster);
+        let uploaded = objects::upload(self.bucket(), from, (shard, span, name), before.clone()).await?;
         let Some(object) = uploaded else {
             tracing::debug!(%shard, key, "the replicas are not compared yet; archiving these samples later");
             return Ok(());
         };
         reach("archive: uploaded");
         self.archiving.metrics.uploaded(&object);
+        // Nobody looks at a day again once it is named, so its tables come first.
+        if span.is_day() {
+            self.publish(span, before).await?;
+        }
         self.name(&key, object).await?;
         reach("archive: named");
-        if span.is_day() { self.publish(span).await } else { Ok(()) }
+        Ok(())
     }
 
     /// Tenants that want open tables.
@@ -197,25 +203,24 @@ impl<'a> Shard<'a> {
     }
 
     /// Writes the open tables of a day.
-    async fn publish(&self, day: Span) -> anyhow::Result<()> {
+    async fn publish(&self, day: Span, before: Option<Arc<Rows>>) -> anyhow::Result<()> {
         let (shard, tenants, engine) = (self.lead.shard, self.with_tables()?, self.serving.engine.clone());
         if tenants.is_empty() {
             return Ok(());
         }
-        let tables = tokio::task::spawn_blocking(move || open_table::tables(&engine, (shard, day), &tenants));
-        for (tenant, table) in tables.await.context("cannot make tables for the archive")?? {
+        let wanting = tenants.clone();
+        let tables = move || open_table::tables(&engine, (shard, day), before.as_ref(), &wanting);
+        let tables =
+            tokio::task::spawn_blocking(tables).await.context("cannot make tables for the archive")??;
+        if self.index.objects.contains_key(&day.key()) {
+            // All samples of these tenants may have been deleted since.
+            let empty = tenants.iter().filter(|tenant| !tables.contains_key(tenant));
+            self.bucket().delete(empty.map(|tenant| open_table::name(tenant, shard, day)).collect()).await?;
+        }
+        for (tenant, table) in tables {
             self.bucket().publish(&open_table::name(&tenant, shard, day), table).await?;
         }
         Ok(())
-    }
-
-    async fn upload(
-        &self,
-        (span, name): (Span, String),
-        before: Option<Rows>,
-    ) -> anyhow::Result<Option<ArchivedObject>> {
-        let from = (&self.serving.engine, &self.serving.cluster);
-        objects::upload(self.bucket(), from, (self.lead.shard, span, name), before).await
     }
 
     /// Forgets samples that are kept for long enough.
@@ -280,10 +285,10 @@ impl<'a> Shard<'a> {
         }
         let (in_bucket, catalogues) =
             (self.bucket().list(&folder(shard)).await?, ArchiveCatalogue::folder(shard));
-        let current = catalogue(shard, self.index.listed);
+        let oldest_needed = catalogue_at(&in_bucket, shard, before_ms).unwrap_or_default().to_owned();
         let is_needless = |name: &str| match term_of(name, self.cluster) {
             Some(term) => self.index.is_orphan(name, (term, self.lead.term())),
-            None => name.starts_with(&catalogues) && name < current.as_str(),
+            None => name.starts_with(&catalogues) && name < oldest_needed.as_str(),
         };
         let old =
             in_bucket.into_iter().filter(|found| found.written_ms < before_ms && is_needless(&found.name));

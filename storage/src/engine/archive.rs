@@ -1,6 +1,8 @@
 //! What an engine asks of an archive: for days whose samples are gone here, or are about to go. `exchange/archived.rs` has the rows,
 //! `exchange/released.rs` compares them.
 
+use std::time::Duration;
+
 use saturn_model::{ShardId, TimestampMs};
 
 use crate::segments::keys::SeriesKey;
@@ -15,6 +17,9 @@ pub trait Archive: std::fmt::Debug + Send + Sync {
 
     /// The last deletion that its object of a shard's day knows.
     fn deleted_through(&self, shard: ShardId, day: TimestampMs) -> Option<u64>;
+
+    /// How long it keeps samples; `None`: for ever.
+    fn kept(&self) -> Option<Duration>;
 
     /// Samples of whole days before this time go as soon as the archive has them, however long they would be kept.
     fn release_before(&self, shard: ShardId) -> TimestampMs;

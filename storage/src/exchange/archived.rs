@@ -96,7 +96,7 @@ impl ShardSnapshot<'_> {
     pub fn archive(
         &self,
         (start, end): (TimestampMs, TimestampMs),
-        before: Option<Rows>,
+        before: Option<Arc<Rows>>,
         mut put: impl FnMut(&[u8], &[u8]) -> Result<(), StorageError>,
     ) -> Result<ArchivedSpan, StorageError> {
         let (window, span) = span_of(start, end)?;
@@ -104,7 +104,6 @@ impl ShardSnapshot<'_> {
             span == Span::Day && segment.span == Span::Day && KeptSegment::are_there(&self.kept, segment)
         };
         let export = self.of_windows(Vec::new());
-        let before = before.map(Arc::new);
         let mut open = export.open_span(window, start.0..=end.0 - 1, is_day, before.as_ref())?;
         let gone = self.segments.iter().filter(|day| day.is_thinned && day.key.window == window);
         let gone = gone.fold(RoaringBitmap::new(), |all, day| all | &day.ordinals);
@@ -158,20 +157,20 @@ impl ShardSnapshot<'_> {
         Ok(archived)
     }
 
-    /// Gives each series that has samples in `range` (milliseconds) to `each`, as far as they are here.
+    /// Gives each series that has samples in `range` (milliseconds) to `each`. Samples that are gone here come from `before`, the pages that
+    /// the archive has of the day that begins at `day`.
     ///
     /// # Errors
-    /// `Corrupt` if stored data is damaged; those of `each`.
+    /// `Invalid` if no day begins there; `Corrupt` if stored data is damaged; those of `each`.
     pub fn each_series(
         &self,
         range: RangeInclusive<i64>,
+        (day, before): (TimestampMs, Option<&Arc<Rows>>),
         mut each: impl FnMut(&TenantId, &SeriesColumns) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let first = Window::of(*range.start()).ok_or_else(|| StorageError::Invalid {
-            reason: format!("no samples can have the time {} ms", range.start()),
-        })?;
+        let (first, _) = span_of(day, TimestampMs(day.0.saturating_add(Span::Day.ms())))?;
         let export = self.of_windows(Vec::new());
-        let mut open = export.open_span(first, range, |_| false, None)?;
+        let mut open = export.open_span(first, range, |_| false, before)?;
         while let Some((_, series)) = export.read(&mut open)? {
             each(&series.tenant, &series.columns)?;
         }

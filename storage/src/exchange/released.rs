@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use saturn_model::{Fingerprint, ShardId, TimestampMs};
 
@@ -90,12 +91,16 @@ fn differ(
     Ok((true, !archived.is_empty()))
 }
 
-/// Whether the archive has the samples of a segment, as far as that is known. Without an archive there is nothing to wait for.
-pub(crate) fn is_archived(store: &Store, segment: &Segment) -> bool {
-    let Some(archive) = store.archive.get() else { return true };
+/// Whether the samples of a segment must stay, because an archive wants them and is not known to have them.
+pub(crate) fn must_wait(store: &Store, segment: &Segment, now_ms: i64) -> bool {
+    let Some(archive) = store.archive.get() else { return false };
+    let age = Duration::from_millis(u64::try_from(now_ms.saturating_sub(segment.end())).unwrap_or(0));
+    if archive.kept().is_some_and(|kept| kept <= age) {
+        return false;
+    }
     let (shard, day) = (segment.key.shard, Span::Day.first_window(segment.key.window));
     let revision = archive.revision(shard, TimestampMs(day.start()));
-    store.compared.lock().get(&(shard, day)).is_some_and(|known| {
+    !store.compared.lock().get(&(shard, day)).is_some_and(|known| {
         known.is_same && Some(known.revision) == revision && known.segments.contains(&segment.key.segment)
     })
 }

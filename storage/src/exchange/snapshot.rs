@@ -331,8 +331,10 @@ impl<'a> Export<'_, 'a> {
             let rocks = &snapshot.store.rocks;
             let reader = match archived {
                 _ if !segment.is_thinned => rocks.segment_reader(segment, Blocks::ReadOnce),
-                Some(pages) => rocks.archived_reader(segment, Arc::clone(pages)),
-                None => continue,
+                Some(pages) if segment.key.window == window => {
+                    rocks.archived_reader(segment, Arc::clone(pages))
+                }
+                _ => continue,
             };
             ordinals |= &segment.ordinals;
             sources.push((Arc::clone(segment), Mask::new(&snapshot.tombstones, segment), reader));

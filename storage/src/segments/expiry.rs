@@ -169,7 +169,7 @@ fn drop_of_shard(
         let scope = Scope::of(longest, segment);
         // No merge will keep samples of it, and no archive takes it.
         let is_alone = longest < Span::Day || store.quarantine.lock().contains(&(shard.id, scope));
-        if count > 0 && !segment.is_thinned && !is_alone && !released::is_archived(store, segment) {
+        if count > 0 && !segment.is_thinned && !is_alone && released::must_wait(store, segment, now_ms) {
             waiting += 1;
         } else if cutoffs.iter().all(|cutoffs| is_old(cutoffs.everything)) {
             removed.push(segment.key);

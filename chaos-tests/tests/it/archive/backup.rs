@@ -135,6 +135,8 @@ async fn old_samples_are_read_in_the_archive_and_a_lost_cluster_comes_back() -> 
     // Its data goes with it.
     cluster.finish().await?;
     let cluster = place.cluster().await?;
+    let early = cluster.saturnctl(2, &["archive", "restore", "--yes", "--at", "2020-01-01T00:00:00Z"]);
+    ensure!(format!("{early:?}").contains("no state of that time"), "{early:?}");
     let text = cluster.saturnctl(2, &["archive", "restore", "--yes"])?;
     ensure!(text.contains("The restore of node-1 is done"), "{text}");
     expect(&cluster, &before).await.context("after the restore")?;

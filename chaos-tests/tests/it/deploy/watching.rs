@@ -208,7 +208,7 @@ fn panels_are_explained_and_leave_no_gap() -> Result<()> {
 async fn nodes_have_the_metrics_that_rules_and_panels_name() -> Result<()> {
     let mut cluster = Cluster::new(ClusterOptions { nodes: 3, ..ClusterOptions::default() })?;
     cluster.tolerate(Tolerance::Warnings);
-    // Some metrics exist only where there are certificates, or a file with users.
+    // Some metrics exist only where there are certificates, a file with users, or an archive.
     let certificates = cluster.folder().join("certificates").display().to_string();
     cluster.saturnctl(0, &["certificate", "create", &certificates])?;
     let users = cluster.folder().join("web.yml");
@@ -217,6 +217,7 @@ async fn nodes_have_the_metrics_that_rules_and_panels_name() -> Result<()> {
         cluster.add_arg(index, format!("--cluster.tls-dir={certificates}"));
         cluster.add_arg(index, format!("--web.config.file={}", users.display()));
         cluster.add_arg(index, "--canary.tenant=canary".to_owned());
+        cluster.add_arg(index, format!("--archive.url={}", cluster.folder().join("archive").display()));
         cluster.spawn(index)?;
     }
     cluster.wait_ready().await?;

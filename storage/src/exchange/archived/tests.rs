@@ -209,13 +209,14 @@ struct Shelf {
     /// How often somebody has read samples.
     reads: AtomicUsize,
     is_away: AtomicBool,
+    kept: Option<Duration>,
 }
 
 impl Shelf {
     fn put(&self, engine: &Engine, day: i64) {
         let mut days = self.days.lock();
         let (revision, _, before) = days.remove(&TimestampMs(day)).unwrap_or_default();
-        let before = (revision > 0).then(|| before.into_iter().filter(is_page).collect());
+        let before = (revision > 0).then(|| Arc::new(before.into_iter().filter(is_page).collect()));
         let mut rows = Rows::new();
         let put = |key: &[u8], value: &[u8]| {
             rows.push((key.to_vec(), value.to_vec()));
@@ -243,6 +244,10 @@ impl Archive for Shelf {
 
     fn deleted_through(&self, _: ShardId, day: TimestampMs) -> Option<u64> {
         self.days.lock().get(&day).map(|(_, deleted, _)| *deleted)
+    }
+
+    fn kept(&self) -> Option<Duration> {
+        self.kept
     }
 
     fn release_before(&self, _: ShardId) -> TimestampMs {
@@ -343,4 +348,48 @@ fn samples_go_once_the_archive_has_them_and_are_read_there() {
     shelf.put(&engine, DAY);
     engine.maintain(TimestampMs(93 * DAY)).expect("all of it is too old");
     assert_eq!(engine.store().rocks.load_meta().expect("read").tombstones, []);
+}
+
+/// An engine with two merged days, and an archive that has neither yet.
+fn with_archive(dir: &Path, shelf: Shelf) -> (Engine, Arc<Shelf>) {
+    let (engine, shelf) = (open(dir), Arc::new(shelf));
+    engine.use_archive(Arc::clone(&shelf) as Arc<dyn Archive>);
+    append(&engine, 0..2 * 1440);
+    engine.flush().expect("flushed");
+    engine.maintain(TimestampMs(5 * DAY)).expect("merged");
+    (engine, shelf)
+}
+
+fn thinned_days(engine: &Engine) -> [bool; 2] {
+    [0, DAY].map(|day| engine.is_thinned(SHARD, TimestampMs(day)))
+}
+
+const WEEK: Option<Duration> = Some(Duration::from_secs(7 * 24 * 3600));
+
+#[test]
+fn samples_do_not_wait_for_an_archive_that_would_not_keep_them() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (engine, _) = with_archive(dir.path(), Shelf { kept: WEEK, ..Shelf::default() });
+    engine.maintain(TimestampMs(40 * DAY)).expect("expired");
+    assert_eq!(thinned_days(&engine), [true, true]);
+}
+
+#[test]
+fn tables_of_a_thinned_day_get_its_samples_from_the_archive() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (engine, shelf) = with_archive(dir.path(), Shelf::default());
+    [0, DAY].into_iter().for_each(|day| shelf.put(&engine, day));
+    engine.maintain(TimestampMs(40 * DAY)).expect("expired");
+    let pages =
+        Arc::new(shelf.days.lock()[&TimestampMs(DAY)].2.iter().filter(|row| is_page(row)).cloned().collect());
+    let mut samples = 0;
+    let count = |_: &TenantId, series: &SeriesColumns| {
+        samples += series.len();
+        Ok(())
+    };
+    engine
+        .snapshot(SHARD)
+        .each_series(DAY - HOUR..=2 * DAY, (TimestampMs(DAY), Some(&pages)), count)
+        .expect("read");
+    assert_eq!((thinned_days(&engine), samples), ([true, true], 7 * 1440));
 }
