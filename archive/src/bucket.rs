@@ -18,7 +18,7 @@ use object_store::{
     PutPayload, RetryConfig,
 };
 use tokio::io::AsyncWriteExt as _;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use url::Url;
 
 use crate::cipher::Cipher;
@@ -30,6 +30,9 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// How often and how long a request is repeated. Whoever waits for it has others to go on with.
 const RETRIES: usize = 3;
 const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// Objects that are read at the same time, for all queries together.
+const READS_MAX: usize = 512;
 
 /// The bytes of an object to be, in their order. The object comes into being only if the last message is an end.
 pub type Pieces = mpsc::Receiver<Option<Vec<u8>>>;
@@ -50,6 +53,7 @@ pub struct Listed {
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     cipher: Cipher,
+    reads: Arc<Semaphore>,
 }
 
 impl Bucket {
@@ -59,6 +63,7 @@ impl Bucket {
     /// # Errors
     /// `Invalid` if the address makes no sense, or if the folder cannot be created.
     pub fn open(url: &str, cipher: Cipher) -> Result<Self, ArchiveError> {
+        let reads = Arc::new(Semaphore::new(READS_MAX));
         let invalid = |reason: String| {
             ArchiveError::Invalid(format!("invalid address of the archive {url:?}: {reason}"))
         };
@@ -69,7 +74,7 @@ impl Bucket {
             Ok(Arc::new(store.with_fsync(true)))
         };
         if url.starts_with('/') {
-            return Ok(Self { store: folder(url.as_ref())?, cipher });
+            return Ok(Self { store: folder(url.as_ref())?, cipher, reads });
         }
         let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
         let (scheme, prefix) =
@@ -80,7 +85,7 @@ impl Bucket {
         let store: Result<Arc<dyn ObjectStore>, object_store::Error> = match scheme {
             ObjectStoreScheme::Local => {
                 let path = parsed.to_file_path().map_err(|()| invalid("it is no path".into()))?;
-                return Ok(Self { store: folder(&path)?, cipher });
+                return Ok(Self { store: folder(&path)?, cipher, reads });
             }
             ObjectStoreScheme::AmazonS3 => {
                 let builder =
@@ -107,7 +112,7 @@ impl Bucket {
             _ => return Err(invalid("expected s3://, gs://, az://, or the path of a folder".into())),
         };
         let store = PrefixStore::new(store.map_err(|error| invalid(error.to_string()))?, prefix);
-        Ok(Self { store: Arc::new(store), cipher })
+        Ok(Self { store: Arc::new(store), cipher, reads })
     }
 
     /// With which objects are encrypted.
@@ -178,6 +183,7 @@ impl Bucket {
 
     /// Some bytes of an object, as they are stored. Neighbours are fetched together.
     pub(crate) async fn ranges(&self, name: &str, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, ArchiveError> {
+        let _turn = self.reads.acquire().await;
         let fetched = self.store.get_ranges(&Path::from(name), ranges).await;
         fetched.map_err(|error| ArchiveError::of_store(name, "read", error))
     }

@@ -52,6 +52,6 @@ pub use sample::stale::{STALE_NAN_BITS, is_stale_nan};
 pub use sample::{Sample, TimestampMs, WINDOW_MS, float_beats_histogram, resolve, resolve_histograms};
 pub use series::{
     Estimate, Figure, HistogramColumns, Known, LeftOut, Resolution, Resolutions, Selection, SeriesColumns,
-    Windows, merge_columns, merge_histograms,
+    Unread, Windows, merge_columns, merge_histograms,
 };
 pub use tenant::{InvalidTenant, TenantId};

@@ -13,7 +13,7 @@ use crate::{
 
 mod left_out;
 
-pub use left_out::{Figure, LeftOut, Resolution, Resolutions, Windows};
+pub use left_out::{Figure, LeftOut, Resolution, Resolutions, Unread, Windows};
 
 /// Memory per sample: its time, its value, and half as much again for spare capacity of the columns.
 const SAMPLE_BYTES: usize = 24;

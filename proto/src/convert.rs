@@ -201,6 +201,7 @@ pub fn series_to_message(series: &SeriesColumns) -> peer::Series {
         left_out: counts_to_bytes(&series.left_out.counts),
         figures: values_to_bytes(&series.left_out.figures),
         histograms_left_out: counts_to_bytes(&series.histograms.left_out.counts),
+        unread: series.left_out.unread.0.map_or_else(Vec::new, |(first, last)| vec![first, last]),
         resolutions: series
             .resolutions()
             .iter()
@@ -240,6 +241,7 @@ pub fn series_from_message(message: &peer::Series) -> Result<SeriesColumns, Wire
         }
         series.merge_histograms(&histograms.timestamps, &histograms.values);
         series.histograms.left_out.counts = of_histograms;
+        series.left_out.unread.0 = message.unread.first().copied().zip(message.unread.last().copied());
         for peer::Resolution { period_ms, until_ms } in &message.resolutions {
             let resolution = Resolution { period_ms: *period_ms, until_ms: *until_ms };
             series.left_out.resolutions.add(resolution);

@@ -457,6 +457,11 @@ impl Engine {
         segments.iter().any(|segment| segment.is_thinned && segment.key.window.start() == day.0)
     }
 
+    /// Whether a read may wait for the archive.
+    pub fn needs_archive(&self, selection: &Selection) -> bool {
+        read::needs_archive(&self.inner.store, selection)
+    }
+
     /// What the archive has, or which days it wants to release, has changed.
     pub fn look_at_retention(&self) {
         self.inner.store.settled.lock().clear();

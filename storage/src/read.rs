@@ -14,7 +14,7 @@ use std::ops::{ControlFlow, Range, RangeInclusive};
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
-use saturn_model::{Estimate, Fingerprint, Labels, Selection, SeriesColumns, ShardId, Windows};
+use saturn_model::{Estimate, Fingerprint, Labels, Selection, SeriesColumns, ShardId, Unread, Windows};
 
 use crate::engine::options::ReadLimits;
 use crate::engine::store::Store;
@@ -24,6 +24,7 @@ use crate::rocks::{Blocks, SegmentReader};
 use crate::segments::keys::{KeptSegment, Segment, SeriesKey, Tombstone};
 use crate::segments::mask::Mask;
 use crate::segments::past;
+pub(crate) use archive::needs_archive;
 use kept_source::{KeptSource, Look, OfDay};
 
 /// Series that are copied from memory under one hold of the shard's lock.
@@ -74,6 +75,8 @@ struct Source<'a> {
     reader: Option<SegmentReader<'a>>,
     /// Which of [`Scan::kept`] may stand for all samples. The first one that has a series counts.
     kept: Vec<usize>,
+    /// Whether its samples are wanted from the archive, which did not answer.
+    is_unread: bool,
 }
 
 impl<'a> Scan<'a> {
@@ -241,7 +244,7 @@ impl<'a> Scan<'a> {
             let kept = self.look.kept_of((at, &self.segments), &kept);
             let kept = kept.into_iter().map(&mut place).collect();
             let (segment, mask) = (Arc::clone(segment), Mask::new(&self.tombstones, segment));
-            self.sources.push(Source { segment, mask, reader: None, kept });
+            self.sources.push(Source { segment, mask, reader: None, kept, is_unread: false });
         }
     }
 
@@ -259,7 +262,7 @@ impl<'a> Scan<'a> {
         let same = &self.series[same];
         // Days of which only kept samples are left. What came of them since was too old.
         let mut thinned: Vec<Range<i64>> = Vec::new();
-        for Source { segment, mask, reader, kept } in &mut self.sources {
+        for Source { segment, mask, reader, kept, is_unread } in &mut self.sources {
             let Some((key, ordinal)) = same.iter().find(|(_, ordinal)| segment.ordinals.contains(*ordinal))
             else {
                 continue;
@@ -269,6 +272,11 @@ impl<'a> Scan<'a> {
             }
             let kept = kept.iter().copied().find(|at| self.kept[*at].has(*ordinal));
             let of_day = OfDay { key, ordinal: *ordinal, day: segment, mask };
+            if *is_unread {
+                let span =
+                    (segment.first_ms.max(*self.range.start()), segment.last_ms.min(*self.range.end()));
+                columns.left_out.unread = columns.left_out.unread.join(Unread(Some(span)));
+            }
             let is_fetched = segment.is_thinned && reader.is_some();
             let mut read_all = |range: &RangeInclusive<i64>, columns: &mut SeriesColumns| {
                 let reader =

@@ -26,6 +26,9 @@ use crate::tasks;
 /// Most bytes of samples with which one shard answers a read: 64 Mi samples.
 const SHARD_BYTES_MAX: u64 = 1 << 30;
 
+/// Shards that one read takes from the archive at the same time. These threads mostly wait.
+const COLD_THREADS: usize = 32;
+
 /// The replica side of this node.
 #[derive(Clone)]
 pub struct Replica {
@@ -216,10 +219,15 @@ impl Replica {
         (name, text)
     }
 
+    /// How many threads should share the shards of a read.
+    pub fn threads(&self, selection: &Selection) -> usize {
+        if self.engine.needs_archive(selection) { COLD_THREADS.max(tasks::cores()) } else { tasks::cores() }
+    }
+
     /// Reads shards as long as the sink wants more. Blocking work: runs off the async threads.
     pub(crate) async fn select(&self, request: SelectRequest, sink: SelectSink) -> Result<(), PeerError> {
         let request = Arc::new(request);
-        let reading = in_parts(&request.shards, |shards| {
+        let reading = in_parts(&request.shards, self.threads(&request.selection), |shards| {
             let (replica, request, sink) = (self.clone(), Arc::clone(&request), sink.clone());
             move || {
                 let mut batch = Batch::default();
@@ -310,7 +318,7 @@ impl Replica {
             return Ok(());
         }
         let request = Arc::new(request);
-        let reading = in_parts(&request.shards, |shards| {
+        let reading = in_parts(&request.shards, self.threads(&request.selection), |shards| {
             let (replica, request, replies) = (self.clone(), Arc::clone(&request), replies.clone());
             move || {
                 let mut texts = replica.texts(&shards, &request).map_err(refusal_of);
@@ -459,12 +467,13 @@ fn limits(series_max: usize) -> ReadLimits {
     ReadLimits { series_max, bytes_max: SHARD_BYTES_MAX }
 }
 
-/// Reads shards off the async threads, some on each core.
+/// Reads shards off the async threads, some on each of so many threads.
 async fn in_parts<W: FnOnce() -> Result<(), PeerError> + Send + 'static>(
     shards: &[(ShardId, Epoch)],
+    threads: usize,
     work: impl Fn(Vec<(ShardId, Epoch)>) -> W,
 ) -> Vec<Result<(), PeerError>> {
-    let parts = tasks::cores().min(shards.len());
+    let parts = threads.min(shards.len());
     // Neighbours are read at the same time, so that answers come in the order of the shards.
     let part = |first: usize| shards.iter().skip(first).step_by(parts).copied().collect();
     let running: Vec<_> = (0..parts).map(|first| tokio::task::spawn_blocking(work(part(first)))).collect();

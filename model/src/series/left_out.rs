@@ -59,6 +59,20 @@ pub struct LeftOut {
     pub differs: bool,
     /// Times at which the reader looks, but of which too little is left to tell what all samples would.
     pub resolutions: Resolutions,
+    /// Where the reader needs samples of an archive that did not answer.
+    pub unread: Unread,
+}
+
+/// The first and the last millisecond of the samples that could not be read, if there are any.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Unread(pub Option<(i64, i64)>);
+
+impl Unread {
+    /// The span that covers both.
+    #[must_use]
+    pub fn join(self, other: Self) -> Self {
+        Self(self.0.into_iter().chain(other.0).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))))
+    }
 }
 
 /// How fine the samples are that are left of old times, when retention took the others.
@@ -119,6 +133,12 @@ impl Resolutions {
 }
 
 impl Windows {
+    /// For a reader that wants each sample from one time to another.
+    pub fn of_each_sample(first_ms: i64, last_ms: i64) -> Self {
+        let range_ms = last_ms.saturating_sub(first_ms).saturating_add(1);
+        Self { first_ms: last_ms, last_ms, step_ms: 0, range_ms, figure: Some(Figure::Values) }
+    }
+
     /// How many windows there are.
     pub fn count(&self) -> i64 {
         let span = self.last_ms.saturating_sub(self.first_ms);
@@ -148,6 +168,7 @@ impl LeftOut {
         self.figures.clear();
         self.differs = false;
         self.resolutions = Resolutions::default();
+        self.unread = Unread::default();
     }
 
     /// Nothing is left out of the samples behind those that this describes. There are `len` in all.
@@ -199,6 +220,7 @@ impl LeftOut {
         joined.figures.truncate(same);
         joined.differs |= other.differs || !is_same;
         joined.resolutions.join(&other.resolutions);
+        joined.unread = self.unread.join(other.unread);
         joined
     }
 

@@ -13,8 +13,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use saturn_cluster::{Cluster, Coordinator, Replica, tasks};
-use saturn_model::{Estimate, Fingerprint, OverBudget, Selection, SeriesColumns, TenantId, TimestampMs};
+use saturn_cluster::{Cluster, Coordinator, Replica};
+use saturn_model::{
+    Estimate, Fingerprint, OverBudget, Selection, SeriesColumns, TenantId, TimestampMs, Unread,
+};
 use saturn_promql::{PartialGroups, SelectorAggregate, SeriesFold};
 use saturn_query_frontend::{FetchError, Fetched, SeriesSource, Within};
 use saturn_replication::{Completeness, Differing, Freshness, Moment, Others, ReadError, SelectRequest};
@@ -81,7 +83,9 @@ impl SeriesSource for QuorumSource {
         }
         let metrics = answer.value.iter().map(|series| series.labels.metric_name());
         self.reads.note(&selection.tenant, metrics);
-        Ok(Fetched { series: answer.value, missing: describe_missing(&answer.completeness) })
+        let mut missing = describe_missing(&answer.completeness);
+        missing.extend(describe_unread(&answer.value));
+        Ok(Fetched { series: answer.value, missing })
     }
 
     async fn estimate(&self, selection: Selection) -> Option<Estimate> {
@@ -135,7 +139,8 @@ impl QuorumSource {
         let request = SelectRequest { selection, shards: Vec::new(), members, series_max, only: None };
         let request = Arc::new(request);
         // Nobody waits for a rule.
-        let parts = if age_max.is_zero() { tasks::cores().min(shards.len().max(1)) } else { 1 };
+        let threads = if age_max.is_zero() { self.replica.threads(&part.selection) } else { 1 };
+        let parts = threads.min(shards.len().max(1));
         let mut shares: Vec<Vec<Others>> = (0..parts).map(|_| Vec::new()).collect();
         shards.into_iter().enumerate().for_each(|(at, shard)| shares[at % parts].push(shard));
         let folding = shares.into_iter().map(|shards| {
@@ -152,7 +157,10 @@ impl QuorumSource {
             let own = (std::mem::take(&mut whole.apart), std::mem::take(&mut whole.differing));
             let settled = self.coordinator.settle(&part.selection, series_max, own, budget).await;
             let Ok(Some(series)) = settled else { return Ok(None) };
-            if series.iter().any(|series| whole.fold.add(series).is_err()) {
+            if series
+                .iter()
+                .any(|series| series.left_out.unread.0.is_some() || whole.fold.add(series).is_err())
+            {
                 return Ok(None);
             }
         }
@@ -202,6 +210,7 @@ impl Folding {
                 }
                 // After a change of the tenant's spread, a series can be in two shards. Only a normal read merges them.
                 goes_on = self.seen.insert(fingerprint) && !stopped.load(Ordering::Relaxed);
+                goes_on &= series.left_out.unread.0.is_none();
                 if !others.agree(series, fingerprint) {
                     self.apart.push(series.clone());
                     goes_on &= self.apart.len() <= APART_MAX;
@@ -245,6 +254,16 @@ impl Folding {
 pub(crate) fn nothing_answered(completeness: &Completeness, asked: usize) -> bool {
     let Completeness::Partial { missing } = completeness else { return false };
     missing.len() == asked && missing.iter().all(|shard| !shard.is_partly_read)
+}
+
+/// The time of which the archive did not give samples that were needed.
+pub(crate) fn describe_unread(series: &[SeriesColumns]) -> Option<String> {
+    let (first, last) = series.iter().map(|series| series.left_out.unread).reduce(Unread::join)?.0?;
+    let [first, last] = [first, last].map(|ms| jiff::Timestamp::from_millisecond(ms).unwrap_or_default());
+    Some(format!(
+        "incomplete answer: cannot read the archive, so most samples from {first:.0} to {last:.0} are missing: see \
+         `saturnctl archive status`"
+    ))
 }
 
 /// What an answer does not cover, in one line per reason; nothing if it is complete.

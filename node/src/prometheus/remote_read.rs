@@ -9,7 +9,7 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use prost::Message as _;
 use saturn_cluster::Coordinator;
-use saturn_model::{OverBudget, SampleBudget, Selection, SeriesColumns, TimestampMs};
+use saturn_model::{OverBudget, SampleBudget, Selection, SeriesColumns, TimestampMs, Windows};
 use saturn_proto::histogram::PbHistogram;
 use saturn_proto::histogram_chunks::histogram_chunks;
 use saturn_proto::remote_read::{
@@ -24,7 +24,7 @@ use super::answer::ApiError;
 use crate::access::door::read_body;
 use crate::access::tenant::{Tenant, asker};
 use crate::life::Serving;
-use crate::prometheus::read_path::describe_missing;
+use crate::prometheus::read_path::{describe_missing, describe_unread};
 
 /// Largest request, compressed and not: it holds matchers and times only.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -68,12 +68,13 @@ async fn select(
     budget: &Arc<SampleBudget>,
 ) -> Result<Vec<SeriesColumns>, ApiError> {
     let matchers = query.matchers.iter().map(|m| m.to_matcher()).collect::<Result<_, _>>();
+    let (first_ms, last_ms) = (query.start_timestamp_ms, query.end_timestamp_ms);
     let selection = Selection {
         tenant: tenant.id.clone(),
         matchers: matchers.map_err(|e| ApiError::bad_data(e.to_string()))?,
-        start: TimestampMs(query.start_timestamp_ms),
-        end: TimestampMs(query.end_timestamp_ms),
-        windows: None,
+        start: TimestampMs(first_ms),
+        end: TimestampMs(last_ms),
+        windows: Some(Windows::of_each_sample(first_ms, last_ms)),
     };
     let answer =
         coordinator.select(&selection, tenant.limits.query_series_max, budget, Freshness::default()).await;
@@ -84,10 +85,16 @@ async fn select(
         other => other.into(),
     })?;
     // The protocol has no place for warnings: an incomplete answer is an error.
-    if let Some(text) = describe_missing(&answer.completeness).into_iter().next() {
+    let missing = describe_missing(&answer.completeness).into_iter().next();
+    if let Some(text) = missing.or_else(|| describe_unread(&answer.value)) {
         return Err(ApiError::unavailable(text));
     }
-    Ok(answer.value)
+    // Kept samples come by whole periods.
+    let within = |series: SeriesColumns| {
+        let is_whole = series.left_out.is_empty() && series.histograms.left_out.is_empty();
+        if is_whole { series } else { series.between(first_ms, last_ms) }
+    };
+    Ok(answer.value.into_iter().map(within).filter(|series| !series.is_empty()).collect())
 }
 
 fn sampled(results: &[Vec<SeriesColumns>]) -> Response {

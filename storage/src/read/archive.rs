@@ -2,19 +2,30 @@
 
 use std::sync::Arc;
 
-use saturn_model::TimestampMs;
+use saturn_model::{Selection, TimestampMs};
 
 use crate::engine::archive::ArchivedDay;
+use crate::engine::store::Store;
 use crate::segments::keys::SeriesKey;
 
-use super::Scan;
+use super::{Look, Scan};
 
 /// Series whose pages are fetched together, of all days at once.
 const SERIES_TOGETHER: usize = 512;
 
+/// See `Engine::needs_archive`.
+pub(crate) fn needs_archive(store: &Store, selection: &Selection) -> bool {
+    store.archive.get().is_some()
+        && Look::of(selection.windows).is_at_all()
+        && store.all_shards().iter().any(|shard| {
+            let (segments, _) = shard.segments_and_tombstones();
+            segments.iter().any(|day| day.is_thinned && day.touches(selection.start.0, selection.end.0))
+        })
+}
+
 impl Scan<'_> {
-    /// Fetches what the archive has of the next series. If it does not answer, what is kept here is read instead, and the reader learns that
-    /// there were more samples.
+    /// Fetches what the archive has of the next series. If it does not answer, what is kept here is read instead, and the reader learns which
+    /// time it misses.
     pub(super) fn fetch_archived(&mut self) {
         let Some(archive) = self.store.archive.get().filter(|_| self.look.is_at_all()) else { return };
         if self.at < self.fetched_to {
@@ -31,7 +42,7 @@ impl Scan<'_> {
         for (place, source) in
             self.sources.iter_mut().enumerate().filter(|(_, source)| source.segment.is_thinned)
         {
-            source.reader = None;
+            (source.reader, source.is_unread) = (None, false);
             let segment = &source.segment;
             let of_day = next.iter().filter(|(_, ordinal)| segment.ordinals.contains(*ordinal));
             let mut series: Vec<SeriesKey> = of_day.map(|(key, _)| *key).collect();
@@ -53,6 +64,7 @@ impl Scan<'_> {
                 }
             }
             Err(error) => {
+                places.into_iter().for_each(|place| self.sources[place].is_unread = true);
                 self.store.metrics.archive_failures.inc();
                 let (first_day, days) = (days[0].day.0, days.len());
                 tracing::warn!(

@@ -416,7 +416,7 @@ pub(crate) fn unknown_times(
         let mut next = 0;
         let behind = |time: i64| time.saturating_add(windows.range_ms);
         for end in windows.ends_between(behind(day.0), behind(day.1)) {
-            let start = end - windows.range_ms;
+            let start = end.saturating_sub(windows.range_ms);
             go_behind(&mut next, start);
             // All that was left out lies before the window if it begins with a stretch.
             let is_known = |at: &usize| {

@@ -83,7 +83,9 @@ async fn away(cluster: &Cluster, store: &mut ObjectStore) -> Result<()> {
     store.resume()?;
     ensure!(reply?.status == 204, "writes need no archive");
     let answer = answer?;
-    ensure!(answer.warnings.iter().any(|warning| warning.contains("approximate")), "{answer:?}");
+    let [first, last] = [at - 13 * 60 * MINUTE, at - MINUTE].map(jiff::Timestamp::from_millisecond);
+    let span = format!("cannot read the archive, so most samples from {} to {} are missing", first?, last?);
+    ensure!(answer.warnings.iter().any(|warning| warning.contains(&span)), "{answer:?}");
     eventually("the archive answers again", Duration::from_secs(60), async || {
         let answer = old(cluster, 0).query("quantile_over_time(0.5, load[13h])", at).await?;
         Ok(answer.warnings.is_empty().then_some(()))
@@ -127,6 +129,9 @@ async fn old_samples_are_read_in_the_archive_and_a_lost_cluster_comes_back() -> 
     }
     expect(&cluster, &before).await.context("read in the archive")?;
     away(&cluster, &mut store).await?;
+    let exported = cluster.saturnctl(0, &["export", "openmetrics", "--tenant", "old", "--match", "load"])?;
+    let lines = exported.lines().filter(|line| line.starts_with("load")).count() as u64;
+    ensure!(lines == samples, "an export has {lines} of {samples} samples");
 
     cluster.saturnctl(0, &["archive", "save"])?;
     let verify = ["archive", "verify", &place.url, "--archive-key-file", &place.key];
