@@ -4,11 +4,13 @@
 //!   know of them.
 //! * `open_table.rs`: hours as Parquet.
 //! * `shelf.rs`: what the archive has, for the storage engine, which reads old samples there.
+//! * `release.rs`: days that go early, because a disk fills.
 //! * `restore.rs`: the way back.
 
 mod metrics;
 mod objects;
 mod open_table;
+mod release;
 mod restore;
 mod shelf;
 mod stored;
@@ -20,6 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_archive::{ArchiveError, Reader};
@@ -35,9 +38,10 @@ use tokio::sync::Notify;
 use crate::config::ArchiveConfig;
 use crate::life::{Now, Serving};
 use metrics::ArchiveMetrics;
+pub(crate) use release::Release;
 pub(crate) use restore::Order;
 pub(crate) use shelf::Shelf;
-use stored::{OWNERS, PREFIX, Span, Stored};
+use stored::{OWNERS, PREFIX, Span, read_index};
 use upload::Shard;
 
 /// Time between two rounds.
@@ -73,6 +77,8 @@ struct Progress {
     /// Objects to make, by shard.
     waiting: HashMap<ShardId, usize>,
     restore: Option<RestoreReport>,
+    /// When this node asked for an early release last.
+    released: Option<Instant>,
 }
 
 /// Who writes to a bucket.
@@ -109,9 +115,10 @@ impl Archiving {
         }))
     }
 
-    /// Begins to archive. Returns what the storage engine asks, and the task, which ends with its handle.
-    pub(crate) fn start(self: Arc<Self>) -> (Arc<Shelf>, Task) {
-        (Arc::clone(&self.shelf), Task::spawn("archive", self.run()))
+    /// Begins to archive. Returns what the storage engine asks, and the task, which ends with its handle. `question` puts a release
+    /// into the form in which members ask each other.
+    pub(crate) fn start(self: Arc<Self>, question: fn(Release) -> Bytes) -> (Arc<Shelf>, Task) {
+        (Arc::clone(&self.shelf), Task::spawn("archive", self.run(question)))
     }
 
     fn kept_ms(&self) -> Option<i64> {
@@ -119,7 +126,7 @@ impl Archiving {
     }
 
     /// Archives what this node's shards have, for ever.
-    async fn run(self: Arc<Self>) {
+    async fn run(self: Arc<Self>, question: fn(Release) -> Bytes) {
         loop {
             let Ok(serving) = self.now.serving() else {
                 tokio::time::sleep(LOOK_EVERY).await;
@@ -127,6 +134,10 @@ impl Archiving {
             };
             if self.shelf.refresh(&serving.cluster) {
                 serving.engine.look_at_retention();
+            }
+            if let Some(release) = self.next_release(&serving) {
+                // A member that misses this keeps the day until the next release.
+                let _ = serving.cluster.ask_members(question(release)).await;
             }
             self.progress.lock().rounds.0 += 1;
             let archived = self.round(&serving).await;
@@ -248,7 +259,7 @@ impl Archiving {
         report.node = cluster.id().to_string();
         for lead in cluster.leads() {
             let rows = cluster.rows(lead.shard, PREFIX).unwrap_or_default();
-            let objects: BTreeMap<_, _> = Stored::read(&rows).index.objects;
+            let objects: BTreeMap<_, _> = read_index(&rows).objects;
             let spans = objects.iter().filter_map(|(key, object)| Some((Span::of_key(key)?, object)));
             let mut is_here = 0;
             for (span, object) in spans {

@@ -31,7 +31,7 @@ use crate::access::Access;
 use crate::access::audit::Audit;
 use crate::access::credentials::Credentials;
 use crate::access::door::Door;
-use crate::alerting::Alerting;
+use crate::alerting::{Alerting, questions};
 use crate::archiving::Archiving;
 use crate::config::Config;
 use crate::http::{self, Endpoints};
@@ -184,7 +184,7 @@ pub(crate) async fn serve(
     let reloader = Reloader::new(config.clone(), reading, door.clone(), &mut node.registry.lock());
     let reloader = Arc::new(reloader);
     let endpoints = node.endpoints(&config, &reloader, &work)?;
-    let archive = endpoints.operator.archiving.clone().map(Archiving::start);
+    let archive = endpoints.operator.archiving.clone().map(|archive| archive.start(questions::release));
     let _alerting = Task::spawn("rules and alerts", Arc::clone(&endpoints.alerting).run(asked));
     let _canary = node.canary(&config, &endpoints.ingest);
     let _ingest = Task::spawn("writes", ingest::look_after(endpoints.ingest.clone()));

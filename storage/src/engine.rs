@@ -51,7 +51,7 @@ use crate::labels;
 use crate::notes::ExportedNotes;
 use crate::read::{self, SeriesStream};
 use crate::segments::flush;
-use crate::segments::keys::{WINDOW_MS, Window};
+use crate::segments::keys::{Span, WINDOW_MS, Window};
 use crate::segments::retention::Retention;
 use crate::segments::tombstones::{self, AgreedDeletions};
 use crate::wal::Ack;
@@ -460,6 +460,18 @@ impl Engine {
     /// Whether a read may wait for the archive.
     pub fn needs_archive(&self, selection: &Selection) -> bool {
         read::needs_archive(&self.inner.store, selection)
+    }
+
+    /// The first day from `from` on of which the shard has all samples of some series on this disk.
+    pub fn first_whole_day(&self, shard: ShardId, from: TimestampMs) -> Option<TimestampMs> {
+        let (segments, _) = self.inner.store.known_shard(shard)?.segments_and_tombstones();
+        let days = segments.iter().filter(|day| day.span == Span::Day && !day.is_thinned);
+        days.map(|day| TimestampMs(day.key.window.start())).filter(|day| *day >= from).min()
+    }
+
+    /// How full the disk of the data directory is.
+    pub fn disk_used_percent(&self) -> u64 {
+        self.inner.store.disk.used_percent()
     }
 
     /// What the archive has, or which days it wants to release, has changed.

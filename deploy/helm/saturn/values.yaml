@@ -45,6 +45,14 @@ storage:
   # -- What happens to the disks when the release is deleted: Retain or Delete.
   whenDeleted: Retain
 
+archive:
+  # -- Where the archive is: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. It is the backup, and holds old samples. Empty: none.
+  url: ""
+  # -- Name of a secret whose key archive.key encrypts the archive. Keep a copy of it elsewhere. Empty: no encryption.
+  keySecret: ""
+  # -- Name of a secret with environment variables for the store, such as AWS_ACCESS_KEY_ID. Empty: the role of the service account.
+  credentialsSecret: ""
+
 resources:
   requests:
     cpu: 500m

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::Alerting;
 use super::stored::{Dashboard, Event, GroupName, StoredGroup, What, desk_shard, key, read};
-use crate::archiving::{Archiving, Order};
+use crate::archiving::{Archiving, Order, Release};
 use crate::ingest::delays::{self, Counts};
 use crate::prometheus::answer::ApiError;
 use crate::quotas::{COMPARED_EVERY, Offer};
@@ -51,6 +51,8 @@ pub(super) enum Ask {
     Archive(bool),
     /// Any node: to restore its shards from the archive.
     Restore(Order),
+    /// Any node: to leave old samples to the archive early.
+    Release(Release),
 }
 
 impl Ask {
@@ -67,6 +69,11 @@ pub(crate) fn about_archive(is_wanted: bool) -> Bytes {
 /// Asks any node to restore its shards from the archive.
 pub(crate) fn restore(order: Order) -> Bytes {
     Ask::Restore(order).json()
+}
+
+/// Asks any node to leave old samples to the archive early.
+pub(crate) fn release(release: Release) -> Bytes {
+    Ask::Release(release).json()
 }
 
 /// What a desk is asked.
@@ -203,6 +210,10 @@ impl Alerting {
                     archiving.hurry();
                 }
                 json(&archiving.report_of_node())
+            }
+            Ask::Release(release) => {
+                self.archiving()?.release(&release);
+                json(&())
             }
             Ask::Restore(order) => {
                 let (serving, alerting) = (self.now.serving().map_err(|e| e.to_string())?, Arc::clone(self));

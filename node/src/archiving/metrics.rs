@@ -14,6 +14,8 @@ pub(super) struct ArchiveMetrics {
     uploaded_samples: Counter,
     /// Rounds that failed.
     pub(super) failures: Counter,
+    /// Days that this node asked to let go early.
+    pub(super) released_days: Counter,
     /// Days and windows that are to be archived.
     pub(super) waiting: Gauge,
     /// When everything was archived last.
@@ -38,6 +40,11 @@ impl ArchiveMetrics {
             "saturn_archive_failures",
             "Rounds of archiving that failed; they are repeated",
             metrics.failures.clone(),
+        );
+        registry.register(
+            "saturn_archive_early_releases",
+            "Days whose samples were left to the archive early, because this node's disk was nearly full",
+            metrics.released_days.clone(),
         );
         registry.register(
             "saturn_archive_waiting_objects",

@@ -7,11 +7,11 @@ use parking_lot::{Mutex, RwLock};
 use saturn_archive::{ArchiveError, Directory, ObjectSummary, Reader, Row};
 use saturn_cluster::Cluster;
 use saturn_model::{ShardId, TimestampMs};
-use saturn_ring::ArchivedObject;
+use saturn_ring::{ArchiveIndex, ArchivedObject};
 use saturn_storage::{Archive, ArchivedDay, ArchivedRow, Rows};
 use tokio::runtime::Handle;
 
-use super::stored::{LISTED, PREFIX, RELEASE, Span, Stored};
+use super::stored::{LISTED, PREFIX, Span, read_index};
 
 /// How long a query waits for the archive.
 const READ_MAX: Duration = Duration::from_secs(10);
@@ -20,6 +20,9 @@ const COMPARE_MAX: Duration = Duration::from_secs(120);
 /// After it did not answer, for so long nobody asks.
 const REST: Duration = Duration::from_secs(15);
 
+/// How long an early release is in force. Old days that are imported later stay for their retention.
+const RELEASE_HOLDS: Duration = Duration::from_secs(3600);
+
 /// See the module's description.
 #[derive(Debug)]
 pub(crate) struct Shelf {
@@ -27,7 +30,9 @@ pub(crate) struct Shelf {
     /// Where requests run; the engine waits for them.
     runtime: Handle,
     kept: Option<Duration>,
-    shards: RwLock<HashMap<ShardId, Stored>>,
+    shards: RwLock<HashMap<ShardId, ArchiveIndex>>,
+    /// Before which time samples go early, and when a node asked for that last.
+    releases: Mutex<HashMap<ShardId, (TimestampMs, Instant)>>,
     /// When it did not answer.
     failed: Mutex<Option<Instant>>,
 }
@@ -38,7 +43,14 @@ pub(super) fn summary(object: &ArchivedObject) -> ObjectSummary {
 
 impl Shelf {
     pub(super) fn new(reader: Reader, runtime: Handle, kept: Option<Duration>) -> Self {
-        Self { reader, runtime, kept, shards: RwLock::default(), failed: Mutex::default() }
+        Self {
+            reader,
+            runtime,
+            kept,
+            shards: RwLock::default(),
+            releases: Mutex::default(),
+            failed: Mutex::default(),
+        }
     }
 
     pub(super) fn runtime(&self) -> &Handle {
@@ -50,19 +62,12 @@ impl Shelf {
         let Ok(held) = cluster.held_shards() else { return false };
         let mut has_changed = false;
         for shard in &held {
-            let value = |key: &str| {
-                let rows = cluster.rows(*shard, key).ok()?;
-                let (_, value) = rows.into_iter().next()?;
-                std::str::from_utf8(&value).ok()?.parse::<i64>().ok()
-            };
-            let now = (value(LISTED).unwrap_or(0), value(RELEASE));
-            let known = self.shards.read().get(shard).map_or((0, None), |known| {
-                (i64::try_from(known.index.listed).unwrap_or(i64::MAX), known.release_before)
-            });
-            if now != known
+            let listed = read_index(&cluster.rows(*shard, LISTED).unwrap_or_default()).listed;
+            let known = self.shards.read().get(shard).map_or(0, |known| known.listed);
+            if listed != known
                 && let Ok(rows) = cluster.rows(*shard, PREFIX)
             {
-                self.shards.write().insert(*shard, Stored::read(&rows));
+                self.shards.write().insert(*shard, read_index(&rows));
                 has_changed = true;
             }
         }
@@ -71,8 +76,14 @@ impl Shelf {
         has_changed
     }
 
+    /// Lets the samples of a shard before some time go, as far as the archive has them.
+    pub(super) fn release(&self, shard: ShardId, before: TimestampMs) {
+        let before = before.max(self.release_before(shard));
+        self.releases.lock().insert(shard, (before, Instant::now()));
+    }
+
     fn object(&self, shard: ShardId, day: TimestampMs) -> Option<ArchivedObject> {
-        self.shards.read().get(&shard)?.index.listed(&Span::day(day.0).key()).cloned()
+        self.shards.read().get(&shard)?.listed(&Span::day(day.0).key()).cloned()
     }
 
     fn known(&self, shard: ShardId, day: TimestampMs) -> Result<ArchivedObject, String> {
@@ -137,8 +148,10 @@ impl Archive for Shelf {
     }
 
     fn release_before(&self, shard: ShardId) -> TimestampMs {
-        let release = self.shards.read().get(&shard).and_then(|known| known.release_before);
-        TimestampMs(release.unwrap_or(i64::MIN))
+        let release = self.releases.lock().get(&shard).copied();
+        release
+            .filter(|(_, asked)| asked.elapsed() < RELEASE_HOLDS)
+            .map_or(TimestampMs(i64::MIN), |(before, _)| before)
     }
 
     fn names(&self, shard: ShardId, day: TimestampMs) -> Result<Vec<Vec<u8>>, String> {

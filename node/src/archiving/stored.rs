@@ -4,7 +4,6 @@
 //! archive/objects/KEY      an object, as JSON
 //! archive/replaced/NAME    when an object was replaced, in Unix milliseconds
 //! archive/listed           the latest revision with a catalogue
-//! archive/release          samples before this time go early, in Unix milliseconds
 //! ```
 //!
 //! Keys are `day/2026-12-22`, `window/2026-12-22T04`, `rows` (all other rows of the group) and `cluster` (tenants and API keys, in shard 0).
@@ -28,7 +27,6 @@ pub(super) const PREFIX: &str = "archive/";
 const OBJECTS: &str = "archive/objects/";
 const REPLACED: &str = "archive/replaced/";
 pub(super) const LISTED: &str = "archive/listed";
-pub(super) const RELEASE: &str = "archive/release";
 
 pub(super) const DAY_MS: i64 = 24 * 3_600_000;
 /// The key of a group's other rows.
@@ -37,14 +35,6 @@ pub(super) const ROWS: &str = "rows";
 pub(super) const CLUSTER: &str = "cluster";
 /// Where the names of owners are.
 pub(super) const OWNERS: &str = "owner";
-
-/// What a group knows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Stored {
-    pub(super) index: ArchiveIndex,
-    /// Samples before it go early.
-    pub(super) release_before: Option<i64>,
-}
 
 /// Some time of a shard's samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,26 +81,22 @@ impl Span {
     }
 }
 
-impl Stored {
-    /// Whoever wrote rows that make no sense runs another version: they are left out.
-    pub(super) fn read(rows: &[KeyValue]) -> Self {
-        let mut stored = Self::default();
-        for (key, value) in rows {
-            let Ok(key) = std::str::from_utf8(key) else { continue };
-            let number = || std::str::from_utf8(value).ok()?.parse::<i64>().ok();
-            if let Some(key) = key.strip_prefix(OBJECTS) {
-                let object = serde_json::from_slice::<ArchivedObject>(value).ok();
-                stored.index.objects.extend(object.map(|object| (key.to_owned(), object)));
-            } else if let Some(name) = key.strip_prefix(REPLACED) {
-                stored.index.replaced.extend(number().map(|at_ms| (name.to_owned(), at_ms)));
-            } else if key == LISTED {
-                stored.index.listed = number().and_then(|listed| u64::try_from(listed).ok()).unwrap_or(0);
-            } else if key == RELEASE {
-                stored.release_before = number();
-            }
+/// What a group knows. Whoever wrote rows that make no sense runs another version: they are left out.
+pub(super) fn read_index(rows: &[KeyValue]) -> ArchiveIndex {
+    let mut index = ArchiveIndex::default();
+    for (key, value) in rows {
+        let Ok(key) = std::str::from_utf8(key) else { continue };
+        let number = || std::str::from_utf8(value).ok()?.parse::<i64>().ok();
+        if let Some(key) = key.strip_prefix(OBJECTS) {
+            let object = serde_json::from_slice::<ArchivedObject>(value).ok();
+            index.objects.extend(object.map(|object| (key.to_owned(), object)));
+        } else if let Some(name) = key.strip_prefix(REPLACED) {
+            index.replaced.extend(number().map(|at_ms| (name.to_owned(), at_ms)));
+        } else if key == LISTED {
+            index.listed = number().and_then(|listed| u64::try_from(listed).ok()).unwrap_or(0);
         }
-        stored
     }
+    index
 }
 
 /// Changes an index, and gives the rows that say so. `None`: nothing takes the place of the object.
@@ -222,7 +208,7 @@ mod tests {
                     None => rows.remove(&key),
                 };
             }
-            Stored::read(&rows.clone().into_iter().collect::<Vec<_>>()).index
+            read_index(&rows.clone().into_iter().collect::<Vec<_>>())
         };
         assert_eq!(write(replace(&mut index, ("a", Some(object(1))), 5)), index);
         assert_eq!(write(replace(&mut index, ("a", Some(object(2))), 6)), index);

@@ -16,8 +16,8 @@ use sha2::{Digest as _, Sha256};
 use super::objects;
 use super::shelf::of_kind;
 use super::stored::{
-    CLUSTER, PREFIX, ROWS, Span, Stored, catalogue, catalogue_at, folder, forget, listed, new_name, replace,
-    revision_of, term_of,
+    CLUSTER, PREFIX, ROWS, Span, catalogue, catalogue_at, folder, forget, listed, new_name, read_index,
+    replace, revision_of, term_of,
 };
 use super::{Archiving, REPLACED_KEPT_MS, open_table};
 use crate::life::Serving;
@@ -46,7 +46,7 @@ impl<'a> Shard<'a> {
         (lead, cluster): (Lead, ClusterId),
     ) -> anyhow::Result<Self> {
         serving.cluster.confirm(lead).await?;
-        let Stored { index, .. } = Stored::read(&serving.cluster.rows(lead.shard, PREFIX)?);
+        let index = read_index(&serving.cluster.rows(lead.shard, PREFIX)?);
         let shard = Self { archiving, serving, lead, cluster, index };
         if !archiving.checked.lock().contains(&lead) {
             shard.check_catalogues().await?;

@@ -5,7 +5,9 @@ use std::time::Duration;
 use saturn_archive::{Bucket, Cipher};
 use saturn_cluster::{SecretFile, Secrets};
 
-use super::settings::{ARCHIVE_CACHE, ARCHIVE_KEY_FILE, ARCHIVE_RETENTION, ARCHIVE_URL};
+use super::settings::{
+    ARCHIVE_CACHE, ARCHIVE_KEY_FILE, ARCHIVE_RELEASE_ABOVE, ARCHIVE_RETENTION, ARCHIVE_URL,
+};
 use super::value::Value;
 use super::{ConfigError, Given};
 
@@ -21,6 +23,8 @@ pub(crate) struct ArchiveConfig {
     pub(crate) kept: Option<Duration>,
     /// Size of the cache on disk.
     pub(crate) cache_bytes: u64,
+    /// How full a disk may be before archived days go early.
+    pub(crate) release_above_percent: u64,
 }
 
 impl ArchiveConfig {
@@ -42,6 +46,7 @@ impl ArchiveConfig {
             secrets: given.set(ARCHIVE_KEY_FILE).map(read_secrets).transpose()?,
             kept: given.value(ARCHIVE_RETENTION).kept()?,
             cache_bytes: given.value(ARCHIVE_CACHE).integer::<u64>()? * MIB,
+            release_above_percent: given.value(ARCHIVE_RELEASE_ABOVE).integer()?,
         };
         config.open().map_err(ConfigError::Conflict)?;
         Ok(Some(config))

@@ -68,6 +68,7 @@ pub(super) const ARCHIVE_URL: &str = "archive.url";
 pub(super) const ARCHIVE_KEY_FILE: &str = "archive.key-file";
 pub(super) const ARCHIVE_RETENTION: &str = "archive.retention";
 pub(super) const ARCHIVE_CACHE: &str = "archive.cache";
+pub(super) const ARCHIVE_RELEASE_ABOVE: &str = "archive.release-above";
 pub(super) const LOG_LEVEL: &str = "log.level";
 pub(super) const LOG_FORMAT: &str = "log.format";
 pub(super) const TRACING_ENDPOINT: &str = "tracing.endpoint";
@@ -597,6 +598,15 @@ pub(super) const SETTINGS: &[Setting] = &[
         max: 16_777_216,
         default: "1024",
         help: "Disk space for samples that queries have read from the archive.",
+    },
+    Setting {
+        flag: ARCHIVE_RELEASE_ABOVE,
+        kind: Kind::Integer,
+        unit: "percent",
+        min: 0,
+        max: 100,
+        default: "85",
+        help: "If a node's disk is fuller than this, the oldest archived days leave the nodes before their retention is over. 100: never.",
     },
     Setting {
         flag: LOG_LEVEL,

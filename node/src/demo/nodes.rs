@@ -75,6 +75,8 @@ impl Node {
             .args(["--gossip.listen", &place.gossip.to_string(), "--cluster.join", &self.join])
             .args(["--cluster.replication-factor", "3", "--tenant.default", TENANT])
             .args(["--canary.tenant", CANARY_TENANT])
+            .arg("--archive.url")
+            .arg(std::path::absolute(place.data_dir.with_file_name("archive"))?)
             .args(["--alerting.external-url", &self.url])
             .env(CHILD_VARIABLE, "1")
             .stdin(Stdio::null())

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use saturn_model::{Fingerprint, Memory, SampleBudget, Selection, SeriesColumns, ShardId, TenantId};
+use saturn_model::{Figure, Fingerprint, Memory, SampleBudget, Selection, SeriesColumns, ShardId, TenantId};
 use saturn_ring::{Epoch, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -136,7 +136,8 @@ pub(crate) async fn select<P: Peers>(
         return Ok(answer);
     }
     // One replica has kept samples of a day, and another one has not yet.
-    let selection = Selection { windows: None, ..selection.clone() };
+    let windows = selection.windows.filter(|windows| windows.figure == Some(Figure::Values));
+    let selection = Selection { windows, ..selection.clone() };
     select_once(core, (&selection, series_max), budget, freshness).await
 }
 

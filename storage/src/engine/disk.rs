@@ -3,6 +3,7 @@
 //! It is better to refuse a write early than to fail in the middle. Below the reserve, appends get a typed error,
 //! while reads, flushes and merges continue; flushes and merges free space. Appends resume by themselves.
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -14,12 +15,18 @@ use crate::error::StorageError;
 /// How often the file system is asked.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
+/// How often the free space is noted for the forecast.
+const NOTE_EVERY: Duration = Duration::from_secs(600);
+/// How far the forecast looks back: retention frees space once a day.
+const TREND: Duration = Duration::from_secs(24 * 3600);
+
 /// The file system of a data directory.
 #[derive(Debug)]
 pub(crate) struct Disk {
     dir: PathBuf,
     reserve: u64,
     last: Mutex<Option<Answer>>,
+    trend: Mutex<Trend>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -29,10 +36,32 @@ struct Answer {
     free: u64,
 }
 
+/// The free space of the last day, the oldest first.
+#[derive(Debug, Default)]
+struct Trend(VecDeque<Answer>);
+
+impl Trend {
+    /// Seconds until only `reserve` is free, if the disk goes on as in the last day. Infinite if it does not fill, and during the first day.
+    #[expect(clippy::cast_precision_loss, reason = "a forecast")]
+    fn seconds_left(&mut self, now: Answer, reserve: u64) -> f64 {
+        if self.0.back().is_none_or(|last| now.at - last.at >= NOTE_EVERY) {
+            self.0.push_back(now);
+        }
+        while self.0.get(1).is_some_and(|next| now.at - next.at >= TREND) {
+            self.0.pop_front();
+        }
+        let then = self.0.front().filter(|then| now.at - then.at >= TREND && then.free > now.free);
+        then.map_or(f64::INFINITY, |then| {
+            now.free.saturating_sub(reserve) as f64 / (then.free - now.free) as f64
+                * (now.at - then.at).as_secs_f64()
+        })
+    }
+}
+
 impl Disk {
     /// `reserve`: bytes that must stay free.
     pub(crate) fn new(dir: PathBuf, reserve: u64) -> Self {
-        Self { dir, reserve, last: Mutex::new(None) }
+        Self { dir, reserve, last: Mutex::new(None), trend: Mutex::default() }
     }
 
     /// Refuses if less than the reserve is free.
@@ -45,6 +74,14 @@ impl Disk {
             return Ok(());
         }
         Err(StorageError::DiskFull { dir: self.dir.clone(), free, reserve: self.reserve })
+    }
+
+    /// How full the disk is, as `df` says it. 0 if the file system does not answer.
+    pub(crate) fn used_percent(&self) -> u64 {
+        rustix::fs::statvfs(&self.dir).map_or(0, |found| {
+            let used = found.f_blocks.saturating_sub(found.f_bfree);
+            used.saturating_mul(100).div_ceil(used.saturating_add(found.f_bavail).max(1))
+        })
     }
 
     /// Bytes that are free, as of a moment ago.
@@ -66,7 +103,30 @@ impl Disk {
         }
         metrics.disk_full.set(i64::from(is_full));
         metrics.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));
-        *last = Some(Answer { at: Instant::now(), free });
+        let answer = Answer { at: Instant::now(), free };
+        if free != u64::MAX {
+            metrics.disk_until_full.set(self.trend.lock().seconds_left(answer, self.reserve));
+        }
+        *last = Some(answer);
         free
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_forecast_sees_through_what_retention_frees_each_day() {
+        let days_left = |free: fn(u64) -> u64, hours: u64| {
+            let (mut trend, start) = (Trend::default(), Instant::now());
+            let answers =
+                (0..=hours).map(|hour| Answer { at: start + Duration::from_hours(hour), free: free(hour) });
+            answers.fold(0.0, |_, answer| trend.seconds_left(answer, 40)) / 86_400.0
+        };
+        assert_eq!(days_left(|hour| 1000 - 10 * hour, 48), 2.0);
+        for hours in [12, 47, 60] {
+            assert_eq!(days_left(|hour| 1000 - 10 * (hour % 24), hours), f64::INFINITY);
+        }
     }
 }

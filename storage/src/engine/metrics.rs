@@ -1,5 +1,7 @@
 //! The crate's own metrics, built from the registry that the node passes in.
 
+use std::sync::atomic::AtomicU64;
+
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -45,6 +47,7 @@ pub(crate) struct Metrics {
     pub(crate) scrub_damage: Gauge,
     pub(crate) disk_full: Gauge,
     pub(crate) disk_free_bytes: Gauge,
+    pub(crate) disk_until_full: Gauge<f64, AtomicU64>,
     pub(crate) disk_bytes: Gauge,
     pub(crate) disk_samples: Gauge,
 }
@@ -89,9 +92,16 @@ impl Metrics {
             scrub_damage: Gauge::default(),
             disk_full: Gauge::default(),
             disk_free_bytes: Gauge::default(),
+            disk_until_full: Gauge::default(),
             disk_bytes: Gauge::default(),
             disk_samples: Gauge::default(),
         };
+        metrics.disk_until_full.set(f64::INFINITY);
+        registry.register(
+            "saturn_storage_disk_until_full_seconds",
+            "Time until the disk is full at the rate of the last day; infinite if it does not fill, and for a day after a start",
+            metrics.disk_until_full.clone(),
+        );
         metrics.register(registry);
         metrics
     }

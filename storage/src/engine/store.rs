@@ -41,7 +41,7 @@ pub(crate) struct Store {
     /// Cached look-ups of series that are not in memory.
     pub(crate) past: PastCache,
     pub(crate) rocks: Rocks,
-    disk: Disk,
+    pub(crate) disk: Disk,
     /// Set once the log is replayed.
     wal: OnceLock<Wal>,
     pub(crate) metrics: Arc<Metrics>,

@@ -78,10 +78,16 @@ fn all_cutoffs(store: &Store, shard: &Shard, retention: &Retention, now_ms: i64)
     ladders.iter().map(|ladder| cutoffs(store, shard, retention, (ladder, now_ms))).collect()
 }
 
+/// Samples go early only into an archive that keeps them as long as they would be kept here.
 fn cutoffs(store: &Store, shard: &Shard, retention: &Retention, (ladder, now_ms): (&Ladder, i64)) -> Cutoffs {
     let cutoffs = retention.cutoffs(ladder, now_ms);
-    let early = store.archive.get().map_or(i64::MIN, |archive| archive.release_before(shard.id).0);
-    Cutoffs { samples: cutoffs.samples.max(early), ..cutoffs }
+    let is_long_enough = |kept| ladder.samples.is_some_and(|wanted| wanted <= kept);
+    match store.archive.get().filter(|archive| archive.kept().is_none_or(is_long_enough)) {
+        Some(archive) => {
+            Cutoffs { samples: cutoffs.samples.max(archive.release_before(shard.id).0), ..cutoffs }
+        }
+        None => cutoffs,
+    }
 }
 
 /// Shards in which something may have become too old since the last round.
@@ -155,20 +161,26 @@ fn drop_of_shard(
     }
     let Some(times) = times else { return Ok((None, 0)) };
     let classes = Classes::of(store, shard, retention, times)?;
-    let cutoffs_of = |segment: &Segment| -> Vec<Cutoffs> {
-        let ladders = classes.ladders(&segment.ordinals);
-        ladders.iter().map(|ladder| cutoffs(store, shard, retention, (ladder, now_ms))).collect()
+    let cutoffs_of = |segment: &Segment, is_alone: bool| -> Vec<Cutoffs> {
+        let of = |ladder: &Ladder| {
+            if is_alone {
+                retention.cutoffs(ladder, now_ms)
+            } else {
+                cutoffs(store, shard, retention, (ladder, now_ms))
+            }
+        };
+        classes.ladders(&segment.ordinals).iter().map(of).collect()
     };
     let (mut removed, mut thinned): (Vec<SegmentKey>, Vec<Arc<Segment>>) = (Vec::new(), Vec::new());
     let (mut waiting, mut divided) = (0, Vec::new());
     let longest = retention.longest_span();
     for segment in segments.iter().filter(|segment| segment.end() <= times.1) {
-        let cutoffs = cutoffs_of(segment);
-        let is_old = |cutoff: i64| segment.end() <= cutoff;
-        let count = cutoffs.iter().filter(|cutoffs| is_old(cutoffs.samples)).count();
         let scope = Scope::of(longest, segment);
         // No merge will keep samples of it, and no archive takes it.
         let is_alone = longest < Span::Day || store.quarantine.lock().contains(&(shard.id, scope));
+        let cutoffs = cutoffs_of(segment, is_alone);
+        let is_old = |cutoff: i64| segment.end() <= cutoff;
+        let count = cutoffs.iter().filter(|cutoffs| is_old(cutoffs.samples)).count();
         if count > 0 && !segment.is_thinned && !is_alone && released::must_wait(store, segment, now_ms) {
             waiting += 1;
         } else if cutoffs.iter().all(|cutoffs| is_old(cutoffs.everything)) {
@@ -191,10 +203,10 @@ fn drop_of_shard(
     }
     store.divided.lock().extend(divided);
     let is_old = |kept: &&KeptSegment| {
-        let is_old = |cutoffs: &Cutoffs| kept.segment.end() <= cutoffs.of(kept.kind);
+        let is_old = |ladder: &Ladder| kept.segment.end() <= retention.cutoffs(ladder, now_ms).of(kept.kind);
         kept.segment.end() <= times.1
             && !kept.segment.ordinals.is_empty()
-            && cutoffs_of(&kept.segment).iter().all(is_old)
+            && classes.ladders(&kept.segment.ordinals).iter().all(is_old)
     };
     let old: Vec<KeptSegment> = kept.iter().filter(is_old).cloned().collect();
     if removed.is_empty() && old.is_empty() {

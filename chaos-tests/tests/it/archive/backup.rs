@@ -32,6 +32,7 @@ impl Place {
         let extra_args = vec![
             "--web.enable-admin-api".to_owned(),
             "--cluster.shards=4".to_owned(),
+            "--archive.release-above=100".to_owned(),
             "--cluster.replication-factor=3".to_owned(),
             format!("--archive.url={}", self.url),
             format!("--archive.key-file={}", self.key),

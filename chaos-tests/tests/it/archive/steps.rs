@@ -16,6 +16,7 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
     let extra_args = vec![
         "--web.enable-admin-api".to_owned(),
         "--cluster.shards=8".to_owned(),
+        "--archive.release-above=0".to_owned(),
         format!("--archive.url={bucket}"),
         format!("--archive.key-file={key}"),
     ];
@@ -35,6 +36,14 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
     archived(&cluster, 0, samples).await?;
     let text = cluster.saturnctl(0, &["archive", "verify", &bucket, "--archive-key-file", &key])?;
     ensure!(text.contains(&format!("{samples} samples")) && text.contains("everything is intact"), "{text}");
+
+    // Its disk counts as full, so the first day goes early. All that follows reads it in the archive.
+    cluster.saturnctl(0, &["archive", "save"])?;
+    eventually("the oldest day is released", Duration::from_secs(150), async || {
+        let answer = old.query("max_over_time(load[5m])", first_day() + DAY / 2 + 1_000_123).await?;
+        Ok(answer.warnings.iter().any(|warning| warning.contains("resolution of 30m")).then_some(()))
+    })
+    .await?;
 
     // As many as PromQL counts, and the same in a file of samples.
     let tables = format!("{bucket}/open/*/*/*.parquet");

@@ -7,6 +7,7 @@ webConfig:
 secret: {existing: my-secret}
 tls: {secret: saturn-tls}
 storage: {size: 1Ti, class: fast, whenDeleted: Delete}
+archive: {url: "s3://backups/saturn", keySecret: saturn-archive, credentialsSecret: saturn-s3}
 frontends: {replicas: 2, autoscaling: {enabled: true}}
 ingress: {enabled: true, className: nginx, hosts: [saturn.example.com], tlsSecret: public-tls}
 httpRoute: {enabled: true, parentRefs: [{name: gateway}], hosts: [saturn.example.com]}

@@ -125,12 +125,12 @@ groups:
           runbook_url: docs/alerts.md#saturnlogfailed
 
       - alert: SaturnDiskFillsUp
-        expr: predict_linear(saturn_storage_disk_free_bytes[1d], 2 * 86400) < 0
+        expr: saturn_storage_disk_until_full_seconds < 7 * 86400 or predict_linear(saturn_storage_disk_free_bytes[1d], 2 * 86400) < 0
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: The disk of {{ $labels.instance }} will be full within 2 days
-          description: The free space on the disk of node {{ $labels.instance }} has shrunk for a day. If it goes on like this, the node refuses writes within 2 days.
+          summary: The disk of {{ $labels.instance }} will be full within a week
+          description: The free space on the disk of node {{ $labels.instance }} has shrunk for a day. If it goes on like this, the node refuses writes within a week.
           runbook_url: docs/alerts.md#saturndiskfillsup
 
       - alert: SaturnDiskSlow

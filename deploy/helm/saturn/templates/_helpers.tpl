@@ -59,6 +59,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
       "shutdown" (dict "delay" (printf "%ds" (int .Values.shutdownDelaySeconds)))
       "web" (dict "config" (dict "file" "/etc/saturn/web/web.yml"))
       "cluster" $cluster -}}
+{{- with .Values.archive.url -}}
+{{- $archive := dict "url" . -}}
+{{- if $.Values.archive.keySecret }}{{ $_ := set $archive "key_file" "/etc/saturn/archive/archive.key" }}{{ end -}}
+{{- $_ := set $config "archive" $archive -}}
+{{- end -}}
 {{- with .Values.canaryTenant }}{{ $_ := set $config "canary" (dict "tenant" .) }}{{ end -}}
 {{- toYaml (mergeOverwrite $config (deepCopy .Values.config)) -}}
 {{- end -}}
@@ -177,6 +182,9 @@ spec:
         {{- with .Values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+      {{- with .Values.archive.credentialsSecret }}
+      envFrom: [{secretRef: {name: {{ . }}}}]
+      {{- end }}
       ports:
         - {name: http, containerPort: 9090}
         - {name: grpc, containerPort: 9095}
@@ -209,6 +217,9 @@ spec:
         {{- if .Values.tls.secret }}
         - {name: tls, mountPath: /etc/saturn/tls}
         {{- end }}
+        {{- if .Values.archive.keySecret }}
+        - {name: archive, mountPath: /etc/saturn/archive}
+        {{- end }}
         {{- with .Values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -225,6 +236,10 @@ spec:
     {{- if .Values.tls.secret }}
     - name: tls
       secret: {secretName: {{ .Values.tls.secret }}, defaultMode: 0440}
+    {{- end }}
+    {{- with .Values.archive.keySecret }}
+    - name: archive
+      secret: {secretName: {{ . }}, defaultMode: 0440}
     {{- end }}
     {{- if eq $component "frontend" }}
     - name: data

@@ -210,6 +210,7 @@ struct Shelf {
     reads: AtomicUsize,
     is_away: AtomicBool,
     kept: Option<Duration>,
+    release_before: Option<i64>,
 }
 
 impl Shelf {
@@ -251,7 +252,7 @@ impl Archive for Shelf {
     }
 
     fn release_before(&self, _: ShardId) -> TimestampMs {
-        TimestampMs(i64::MIN)
+        TimestampMs(self.release_before.unwrap_or(i64::MIN))
     }
 
     fn names(&self, _: ShardId, day: TimestampMs) -> Result<Vec<Vec<u8>>, String> {
@@ -392,4 +393,23 @@ fn tables_of_a_thinned_day_get_its_samples_from_the_archive() {
         .each_series(DAY - HOUR..=2 * DAY, (TimestampMs(DAY), Some(&pages)), count)
         .expect("read");
     assert_eq!((thinned_days(&engine), samples), ([true, true], 7 * 1440));
+}
+
+#[test]
+fn days_go_early_only_if_no_sample_is_lost_by_it() {
+    let released = |kept, prepare: &dyn Fn(&Engine)| {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let shelf = Shelf { kept, release_before: Some(2 * DAY), ..Shelf::default() };
+        let (engine, shelf) = with_archive(dir.path(), shelf);
+        shelf.put(&engine, 0);
+        prepare(&engine);
+        engine.look_at_retention();
+        engine.maintain(TimestampMs(5 * DAY)).expect("released");
+        assert_eq!(read_all(&engine), vec![(2 * 1440, true); 4]);
+        thinned_days(&engine)
+    };
+    assert_eq!(released(None, &|_| ()), [true, false], "the archive lacks the second day");
+    assert_eq!(released(WEEK, &|_| ()), [false, false], "the tenant wants its samples for a month");
+    let leave_alone = |engine: &Engine| crate::segments::merge::leave_alone(engine.store(), SHARD, DAY);
+    assert_eq!(released(None, &leave_alone), [true, false], "no archive will take the second day");
 }
