@@ -234,10 +234,11 @@ fn stats(args: &Dir, output: Output) -> anyhow::Result<Exit> {
 }
 
 /// Kinds of files with their bytes.
-fn kinds(stats: &OfflineStats) -> [(&'static str, u64); 6] {
-    let kept = stats.half_hours_bytes + stats.quarter_days_bytes;
+fn kinds(stats: &OfflineStats) -> [(&'static str, u64); 7] {
+    let kept = stats.five_minutes_bytes + stats.half_hours_bytes + stats.quarter_days_bytes;
     [
         ("data", stats.data_bytes - kept),
+        ("five-minutes", stats.five_minutes_bytes),
         ("half-hours", stats.half_hours_bytes),
         ("quarter-days", stats.quarter_days_bytes),
         ("index", stats.index_bytes),

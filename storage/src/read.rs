@@ -270,7 +270,6 @@ impl<'a> Scan<'a> {
             if thinned.last().is_some_and(|day| segment.key.window.start() < day.end) {
                 continue;
             }
-            let kept = kept.iter().copied().find(|at| self.kept[*at].has(*ordinal));
             let of_day = OfDay { key, ordinal: *ordinal, day: segment, mask };
             if *is_unread {
                 let span =
@@ -284,15 +283,16 @@ impl<'a> Scan<'a> {
                 reader.read(key, *ordinal, range, mask, columns)
             };
             let is_whole = segment.end() <= first_in_memory && !mask.hides_some_of(*ordinal);
-            let read = match kept {
+            let read = match kept.iter().copied().find(|at| self.kept[*at].has(*ordinal)) {
                 _ if is_fetched => {
                     thinned.push(segment.key.window.start()..segment.end());
                     Ok(false)
                 }
                 _ if segment.is_thinned => {
                     thinned.push(segment.key.window.start()..segment.end());
-                    let read = |kept: usize| self.kept[kept].read_thinned(of_day, &self.range, columns);
-                    kept.map_or(Ok(()), read).map(|()| true)
+                    let mut reads =
+                        kept.iter().map(|at| self.kept[*at].read_thinned(of_day, &self.range, columns));
+                    reads.find(|read| !matches!(read, Ok(false))).unwrap_or(Ok(true))
                 }
                 Some(kept) if is_whole => self.kept[kept].read(of_day, &self.range, columns, &mut read_all),
                 _ => Ok(false),

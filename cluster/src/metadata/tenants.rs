@@ -132,10 +132,11 @@ fn apply(
 /// How long which series are kept.
 fn retention_of(tenants: &Tenants, read_selector: fn(&str) -> Result<Vec<Matcher>, String>) -> Retention {
     let kept = |ms: u64| (ms != FOR_EVER).then(|| Duration::from_millis(ms));
-    let ladder = |[samples, half_hours, quarter_days]: [u64; 3]| Ladder {
+    let ladder = |[samples, half_hours, quarter_days, five_minutes]: [u64; 4]| Ladder {
         samples: kept(samples),
         half_hours: kept(half_hours),
         quarter_days: kept(quarter_days),
+        five_minutes: Duration::from_millis(five_minutes),
     };
     let default = ladder(tenants.kept(None));
     let own = tenants.records.keys().map(|tenant| (tenant.clone(), ladder(tenants.kept(Some(tenant)))));

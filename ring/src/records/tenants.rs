@@ -27,9 +27,11 @@ pub const RETENTION: &str = "retention";
 pub const RETENTION_HALF_HOURS: &str = "retention_half_hours";
 /// Name of the setting for how long the edges of quarters of days are kept.
 pub const RETENTION_QUARTER_DAYS: &str = "retention_quarter_days";
+/// Name of the setting for how long the edges of every five minutes are kept.
+const RETENTION_FIVE_MINUTES: &str = "retention_five_minutes";
 /// Settings that a tenant can also have for some of its series. Then a selector follows the name: `retention{job="ledger"}`. Where
-/// one of the others is not set, it is as `retention`.
-const KEPT: [&str; 3] = [RETENTION, RETENTION_HALF_HOURS, RETENTION_QUARTER_DAYS];
+/// one of the others is not set, it is as `retention`, and no five minutes are kept.
+const KEPT: [&str; 4] = [RETENTION, RETENTION_HALF_HOURS, RETENTION_QUARTER_DAYS, RETENTION_FIVE_MINUTES];
 /// Name of the setting that says when a replica acknowledges a write.
 pub const DURABILITY: &str = "durability";
 /// Name of the setting for the number of shards.
@@ -83,6 +85,13 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
         min: 2 * 3_600_000,
         max: 876_000 * 3_600_000,
         help: "How long samples are kept, in whole days.",
+    },
+    TenantSetting {
+        name: RETENTION_FIVE_MINUTES,
+        unit: Unit::Kept,
+        min: 0,
+        max: 876_000 * 3_600_000,
+        help: "How long the edges of every five minutes are kept, for series with a sample every few seconds. 0s: not at all.",
     },
     TenantSetting {
         name: RETENTION_HALF_HOURS,
@@ -424,17 +433,18 @@ impl Tenants {
     /// What is set for a tenant or for all, and for these series or for all.
     fn set_value(&self, tenant: Option<&TenantId>, name: &str, selector: &str) -> Option<u64> {
         let own = |name: &str| self.own_value(tenant, &format!("{name}{selector}"));
-        own(name).or_else(|| own(RETENTION).filter(|_| KEPT.contains(&name)))
+        let implied = |retention| if name == RETENTION_FIVE_MINUTES { 0 } else { retention };
+        own(name).or_else(|| own(RETENTION).filter(|_| KEPT.contains(&name)).map(implied))
     }
 
-    /// How long samples, half-hours and quarter-days of a tenant are kept, in milliseconds or [`FOR_EVER`].
-    pub fn kept(&self, tenant: Option<&TenantId>) -> [u64; 3] {
+    /// How long samples, half-hours, quarter-days and five minutes of a tenant are kept, in milliseconds or [`FOR_EVER`].
+    pub fn kept(&self, tenant: Option<&TenantId>) -> [u64; 4] {
         KEPT.map(|name| self.value(tenant, TenantSetting::named(name).expect("it is in the table")))
     }
 
     /// The same for series with times of their own: tenant, selector and times. If several selectors match a series, the longest time
     /// for samples counts: that comes first.
-    pub fn kept_of_series(&self) -> Vec<(&TenantId, &str, [u64; 3])> {
+    pub fn kept_of_series(&self) -> Vec<(&TenantId, &str, [u64; 4])> {
         let mut all = Vec::new();
         for (tenant, record) in &self.records {
             let selectors = record.settings.keys().filter_map(|name| Some(selector_of(name)?.1));
@@ -697,21 +707,25 @@ mod tests {
     #[test]
     fn a_few_samples_are_kept_for_longer_and_some_series_for_other_times() {
         let (mut tenants, a) = (Tenants::default(), tenant("a"));
-        let days = |kept: [u64; 3]| kept.map(|ms| ms / DAY_MS);
-        assert_eq!(days(tenants.kept(Some(&a))), [30, 90, 730]);
+        let days = |kept: [u64; 4]| kept.map(|ms| ms / DAY_MS);
+        assert_eq!(days(tenants.kept(Some(&a))), [30, 90, 730, 0]);
         set(&mut tenants, None, RETENTION, Some(10 * DAY_MS));
-        assert_eq!(days(tenants.kept(Some(&a))), [10, 10, 10], "whoever sets a time means all that is kept");
+        assert_eq!(
+            days(tenants.kept(Some(&a))),
+            [10, 10, 10, 0],
+            "whoever sets a time means all that is kept"
+        );
         set(&mut tenants, None, RETENTION_QUARTER_DAYS, Some(900 * DAY_MS));
-        assert_eq!(days(tenants.kept(Some(&a))), [10, 10, 900]);
+        assert_eq!(days(tenants.kept(Some(&a))), [10, 10, 900, 0]);
         set(&mut tenants, Some("a"), RETENTION, Some(5 * DAY_MS));
-        assert_eq!(days(tenants.kept(Some(&a))), [5, 5, 5]);
+        assert_eq!(days(tenants.kept(Some(&a))), [5, 5, 5, 0]);
         set(&mut tenants, Some("a"), RETENTION_HALF_HOURS, Some(6 * DAY_MS));
 
         set(&mut tenants, Some("a"), r#"retention{job="debug"}"#, Some(DAY_MS));
         set(&mut tenants, Some("a"), r#"retention_quarter_days{job="audit"}"#, Some(4000 * DAY_MS));
         let of_series: Vec<_> =
             tenants.kept_of_series().into_iter().map(|(_, selector, kept)| (selector, days(kept))).collect();
-        let wanted = [(r#"{job="audit"}"#, [5, 6, 4000]), (r#"{job="debug"}"#, [1, 1, 1])];
+        let wanted = [(r#"{job="audit"}"#, [5, 6, 4000, 0]), (r#"{job="debug"}"#, [1, 1, 1, 0])];
         assert_eq!(of_series, wanted, "what is not set for series is that of the tenant");
         assert!(TenantSetting::named("retention{}").is_some() && TenantSetting::named("shards{}").is_none());
     }

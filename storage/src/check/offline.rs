@@ -50,6 +50,8 @@ pub struct OfflineStats {
     pub range_ms: Option<(i64, i64)>,
     /// Bytes of tables with samples, those of kept samples included.
     pub data_bytes: u64,
+    /// Of it, samples that are kept of every five minutes.
+    pub five_minutes_bytes: u64,
     /// Of it, samples that are kept of half-hours.
     pub half_hours_bytes: u64,
     /// Of it, samples that are kept of quarter-days.
@@ -194,6 +196,7 @@ impl Offline {
                 (key.window, key.segment) == file.segment
             };
             match self.meta.kept.iter().find(is_its).map(|kept| kept.kind) {
+                Some(Kind::FiveMinutes) => stats.five_minutes_bytes += file.bytes,
                 Some(Kind::HalfHours) => stats.half_hours_bytes += file.bytes,
                 Some(Kind::QuarterDays) => stats.quarter_days_bytes += file.bytes,
                 None => {}

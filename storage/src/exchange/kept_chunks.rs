@@ -130,7 +130,9 @@ pub(crate) fn write(
     let mut written = Written::default();
     let key = |segment| SegmentKey { window: day, segment, shard: shard.id };
     let (mut first_ms, mut last_ms, mut ordinals) = (i64::MAX, i64::MIN, RoaringBitmap::new());
-    for kind in Kind::ALL {
+    let has_come =
+        |kind: &Kind| series.iter().flat_map(|series| series.kept).any(|chunk| chunk.kind == *kind);
+    for kind in Kind::ALL.into_iter().filter(|kind| Kind::USUAL.contains(kind) || has_come(kind)) {
         let number = kind.number(number);
         let mut table = LazyTable::new(&store.rocks, store.table_path(day, number), day);
         let mut writer = SegmentWriter::new(&mut table, key(number), Span::Day);

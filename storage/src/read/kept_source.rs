@@ -42,7 +42,7 @@ impl Look {
         let of_kind = |kind: Kind| KeptSegment::of_day(kept, kind, day).collect::<Vec<_>>();
         if day.is_thinned {
             // Half-hours may be gone for some series, and still there for others.
-            let kinds = self.kind.into_iter().chain(Kind::ALL).flat_map(of_kind);
+            let kinds = Kind::by_preference(self.windows.as_ref()).into_iter().flat_map(of_kind);
             return kinds.filter(|kept| !kept.segment.ordinals.is_disjoint(&day.ordinals)).collect();
         }
         // Late samples wait for the next merge of the day.
@@ -133,14 +133,18 @@ impl<'a> KeptSource<'a> {
         Ok(true)
     }
 
-    /// Adds what is kept of a series and day, of which nothing else is left.
+    /// Adds what is kept of a series and day, of which nothing else is left. Whether it has the day: joined days may lack some.
     pub(super) fn read_thinned(
         &mut self,
         OfDay { key, ordinal, day, mask }: OfDay<'_>,
         range: &RangeInclusive<i64>,
         columns: &mut SeriesColumns,
-    ) -> Result<(), StorageError> {
+    ) -> Result<bool, StorageError> {
+        if !self.has(ordinal) {
+            return Ok(false);
+        }
         self.load(key, range)?;
+        let Some(unknown) = self.unknown_times(day) else { return Ok(false) };
         let shape = self.kept.kind.shape();
         // Who looks between two kept samples sees at least the first one of the period, and so learns that there were others.
         let seen_from = match self.look.windows {
@@ -166,10 +170,10 @@ impl<'a> KeptSource<'a> {
         let SeriesColumns { timestamps, left_out, histograms, .. } = &self.columns;
         let is_any_left_out = is_left_out(timestamps, &left_out.counts)
             || is_left_out(&histograms.timestamps, &histograms.left_out.counts);
-        if is_any_left_out && !matches!(self.unknown_times(day), Some(Some(None))) {
+        if is_any_left_out && unknown != Some(None) {
             columns.left_out.resolutions.add(shape.resolution(day.end() - 1));
         }
-        Ok(())
+        Ok(true)
     }
 
     /// See [`unknown_times`]. `None` if the series has no kept samples on the day.

@@ -34,6 +34,8 @@ const SCRAPE_MAX_MS: i64 = MINUTE;
 pub(crate) enum Kind {
     HalfHours,
     QuarterDays,
+    /// Only of series whose ladder asks for them.
+    FiveMinutes,
 }
 
 /// Periods and their stretches.
@@ -45,10 +47,14 @@ pub(crate) struct Shape {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 2] = [Self::HalfHours, Self::QuarterDays];
+    /// In the order of their bytes.
+    pub(crate) const ALL: [Self; 3] = [Self::HalfHours, Self::QuarterDays, Self::FiveMinutes];
+    /// Those that each merged day has.
+    pub(crate) const USUAL: [Self; 2] = [Self::HalfHours, Self::QuarterDays];
 
     pub(crate) fn shape(self) -> Shape {
         match self {
+            Self::FiveMinutes => Shape { period_ms: 5 * MINUTE, tails_ms: &[MINUTE] },
             Self::HalfHours => Shape { period_ms: HOUR / 2, tails_ms: &[5 * MINUTE] },
             Self::QuarterDays => Shape { period_ms: 6 * HOUR, tails_ms: &[HOUR, 5 * MINUTE] },
         }
@@ -58,6 +64,7 @@ impl Kind {
         match self {
             Self::HalfHours => 0,
             Self::QuarterDays => 1,
+            Self::FiveMinutes => 2,
         }
     }
 
@@ -76,13 +83,29 @@ impl Kind {
             return None;
         }
         let suits = |kind: &Self| kind.shape().suits(windows);
-        if let Some(kind) = Self::ALL.into_iter().rev().find(suits) {
+        if let Some(kind) = Self::USUAL.into_iter().rev().find(suits) {
             return Some(kind);
         }
         // Few windows read all samples at their edges only.
         let length = windows.last_ms.saturating_sub(windows.first_ms).saturating_add(windows.range_ms);
         let periods = length / Self::HalfHours.shape().period_ms;
-        (windows.count().saturating_mul(2 * UNKNOWN_SHARE) <= periods).then_some(Self::HalfHours)
+        let are_few = windows.count().saturating_mul(2 * UNKNOWN_SHARE) <= periods;
+        if are_few { Some(Self::HalfHours) } else { Some(Self::FiveMinutes).filter(suits) }
+    }
+
+    /// All kinds, the best first, for a day whose other samples are gone: the coarsest that suit the windows, then the finest of the others.
+    pub(crate) fn by_preference(windows: Option<&Windows>) -> [Self; 3] {
+        let windows = windows.filter(|windows| windows.figure != Some(Figure::Values));
+        let mut kinds = Self::ALL;
+        kinds.sort_by_key(|kind| {
+            let shape = kind.shape();
+            if windows.is_some_and(|windows| shape.suits(windows)) {
+                -shape.period_ms
+            } else {
+                shape.period_ms
+            }
+        });
+        kinds
     }
 }
 
@@ -493,7 +516,8 @@ mod tests {
         assert_eq!(windows(6 * HOUR, 6 * HOUR + 15_000, 100), Some(Kind::QuarterDays));
         assert_eq!(windows(6 * HOUR, 2 * HOUR, 100), Some(Kind::HalfHours));
         assert_eq!(windows(HOUR, 5 * MINUTE, 100), Some(Kind::HalfHours));
-        assert_eq!(windows(10 * MINUTE, 5 * MINUTE, 100), None);
+        assert_eq!(windows(10 * MINUTE, 5 * MINUTE, 100), Some(Kind::FiveMinutes));
+        assert_eq!(windows(2 * MINUTE, 5 * MINUTE, 100), None);
         assert_eq!(
             windows(0, 30 * DAY + 3 * HOUR, 1),
             Some(Kind::HalfHours),

@@ -410,9 +410,9 @@ impl KeptSegment {
             && !self.segment.ordinals.is_disjoint(&tombstone.ordinals)
     }
 
-    /// Whether samples of all kinds were kept of a merged day.
+    /// Whether samples of the usual kinds were kept of a merged day.
     pub(crate) fn are_there(kept: &[Self], day: &Segment) -> bool {
-        Kind::ALL.iter().all(|kind| Self::of_day(kept, *kind, day).next().is_some())
+        Kind::USUAL.iter().all(|kind| Self::of_day(kept, *kind, day).next().is_some())
     }
 
     pub(crate) fn from_row(key: &[u8], value: &[u8]) -> Option<Self> {

@@ -96,7 +96,7 @@ struct Job {
 impl Job {
     /// Of its tables: for each ladder one with all samples, and one for each kind of kept samples, because these go later.
     fn numbers(&self) -> Range<u64> {
-        let tables = self.ladders.len() * (1 + kinds_of(self.scope).len());
+        let tables: usize = self.ladders.iter().map(|ladder| 1 + ladder.kinds(self.scope.span).len()).sum();
         self.number..self.number + tables as u64
     }
 }
@@ -364,11 +364,6 @@ fn is_worth_merging(group: &[&Arc<Segment>], (span, segments_max): (Span, usize)
 /// The merged segments of a shard, and those of what is kept of its samples.
 type Merged = (Vec<Arc<Segment>>, Vec<KeptSegment>);
 
-/// Samples are kept of whole days.
-fn kinds_of(scope: Scope) -> &'static [Kind] {
-    if scope.span == Span::Day { &Kind::ALL } else { &[] }
-}
-
 /// Writes the samples of a shard that are kept for the same times.
 struct Writers<'t, 'a> {
     all: SegmentWriter<'t, 'a>,
@@ -393,7 +388,7 @@ impl Writers<'_, '_> {
 fn merge(store: &Store, job: &Job) -> Result<(), Failure> {
     let Job { scope, inputs, ladders, .. } = job;
     let Scope { span, window } = *scope;
-    let (kinds, numbers) = (kinds_of(*scope), job.numbers());
+    let numbers = job.numbers();
     let table = |number| LazyTable::new(&store.rocks, store.table_path(window, number), window);
     let mut tables: Vec<LazyTable<'_>> = numbers.clone().map(table).collect();
     let mut merged: Vec<Merged> = Vec::with_capacity(inputs.len());
@@ -404,8 +399,10 @@ fn merge(store: &Store, job: &Job) -> Result<(), Failure> {
             .zip(numbers.clone())
             .map(|(table, number)| SegmentWriter::new(table, key(number), span));
         let mut next = || writers.next().expect("there is a table for each ladder and kind");
-        let of_ladder =
-            |_: &Ladder| Writers { all: next(), kept: kinds.iter().map(|kind| (*kind, next())).collect() };
+        let of_ladder = |ladder: &Ladder| Writers {
+            all: next(),
+            kept: ladder.kinds(span).iter().map(|kind| (*kind, next())).collect(),
+        };
         let writers = ladders.iter().map(of_ladder).collect();
         merged.push(merge_shard(store, job, input, writers)?);
     }

@@ -21,6 +21,8 @@ pub struct Ladder {
     pub half_hours: Option<Duration>,
     /// The edges of each quarter of a day. At least as long as all samples.
     pub quarter_days: Option<Duration>,
+    /// The edges of every five minutes. Zero: they are not made at all.
+    pub five_minutes: Duration,
 }
 
 /// How long which series are kept.
@@ -53,7 +55,16 @@ fn longer(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
 impl Ladder {
     /// Nothing is kept longer than all samples.
     pub fn of_samples(kept: Option<Duration>) -> Self {
-        Self { samples: kept, half_hours: kept, quarter_days: kept }
+        Self { samples: kept, half_hours: kept, quarter_days: kept, five_minutes: Duration::ZERO }
+    }
+
+    /// Which kept samples a merge makes of a span: only whole days have any.
+    pub(crate) fn kinds(&self, span: Span) -> &'static [Kind] {
+        match span {
+            Span::Day if self.five_minutes.is_zero() => &Kind::USUAL,
+            Span::Day => &Kind::ALL,
+            _ => &[],
+        }
     }
 
     /// How long samples of a kind are kept.
@@ -63,6 +74,7 @@ impl Ladder {
             match kind {
                 Kind::HalfHours => self.half_hours,
                 Kind::QuarterDays => self.quarter_days,
+                Kind::FiveMinutes => Some(self.five_minutes),
             },
         )
     }

@@ -18,7 +18,7 @@ use saturn_promql::{
     EvalParams, PartialGroups, SelectorAggregate, SelectorRequest, SeriesFold, Source, SourceError, Value,
     evaluate, parse,
 };
-use saturn_storage::{Engine, EngineOptions, Ladder, PerTenant, ReadLimits, Retention};
+use saturn_storage::{Engine, EngineOptions, Ladder, PerTenant, ReadLimits, Retention, SeriesRetention};
 
 use crate::faults::crash::Random;
 
@@ -174,9 +174,18 @@ fn histograms(random: &mut Fate) -> Vec<(i64, Arc<Histogram>)> {
     samples.collect()
 }
 
+/// Half of the series also keep samples of every five minutes.
+fn retention(default: Ladder) -> Result<Retention> {
+    let ladder = Ladder { five_minutes: Duration::MAX, ..default };
+    let matchers = saturn_promql::parse_selector(r#"{j=~"1|2"}"#)?;
+    let series = vec![SeriesRetention { tenant: tenant(), matchers, ladder }];
+    Ok(Retention { default, series, ..Retention::default() })
+}
+
 /// An engine with merged days.
 fn filled(dir: &Path, random: &mut Fate) -> Result<Engine> {
-    let options = EngineOptions { reserve_bytes: 0, ..EngineOptions::new(dir) };
+    let retention = retention(Ladder::default())?;
+    let options = EngineOptions { reserve_bytes: 0, retention, ..EngineOptions::new(dir) };
     let engine = Engine::open(options, &mut Registry::default())?;
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     for number in 0..SERIES {
@@ -338,8 +347,12 @@ fn what_is_left_of_old_days_answers_the_same_or_says_that_it_does_not() -> Resul
     let [whole, thinned] = engines;
     let (whole, thinned) = (whole?, thinned?);
     let days = |days: u64| Some(Duration::from_secs(days * 24 * 3600));
-    let default = Ladder { samples: days(2), half_hours: days(400), quarter_days: days(900) };
-    let retention = Retention { default, ..Retention::default() };
+    let retention = retention(Ladder {
+        samples: days(2),
+        half_hours: days(400),
+        quarter_days: days(900),
+        ..Ladder::default()
+    })?;
     thinned.set_tenants(retention, PerTenant::default(), PerTenant::default());
     // The last two days are whole, and the others are joined later.
     thinned.maintain(TimestampMs(FROM + DAYS * DAY + 2 * HOUR))?;

@@ -20,7 +20,8 @@ const SHARD: ShardId = ShardId(3);
 
 fn open(dir: &Path) -> Engine {
     let days = |days: u64| Some(Duration::from_secs(days * 24 * 3600));
-    let ladder = Ladder { samples: days(30), half_hours: days(60), quarter_days: days(90) };
+    let ladder =
+        Ladder { samples: days(30), half_hours: days(60), quarter_days: days(90), ..Ladder::default() };
     let options = EngineOptions {
         retention: Retention { default: ladder, ..Retention::default() },
         maintenance_interval: Duration::from_secs(86_400),

@@ -22,7 +22,7 @@ const SHARD: ShardId = ShardId(1);
 fn days(samples: u64, half_hours: u64, quarter_days: u64) -> Ladder {
     let [samples, half_hours, quarter_days] =
         [samples, half_hours, quarter_days].map(|days| Some(Duration::from_secs(days * 24 * 3600)));
-    Ladder { samples, half_hours, quarter_days }
+    Ladder { samples, half_hours, quarter_days, ..Ladder::default() }
 }
 
 fn open(dir: &Path, retention: Retention) -> Engine {
@@ -359,4 +359,29 @@ fn damage_to_what_is_left_of_a_day_stops_nothing_else() {
         matches!(exported, Some(StorageError::Corrupt { .. })),
         "nobody takes a copy for whole: {exported:?}"
     );
+}
+
+#[test]
+fn five_minutes_are_kept_from_the_day_on_which_they_are_wanted() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open(dir.path(), of_all(days(2, 200, 400)));
+    let add_day = |day: i64| {
+        append(&engine, "a", day * 1440 + 1..(day + 1) * 1440);
+        engine.flush().expect("flushed");
+        engine.maintain(TimestampMs((day + 2) * DAY)).expect("merged");
+    };
+    add_day(0);
+    let ladder = Ladder { five_minutes: Duration::from_hours(50 * 24), ..days(2, 200, 400) };
+    engine.set_tenants(of_all(ladder), crate::PerTenant::default(), crate::PerTenant::default());
+    (1..3).for_each(add_day);
+    let is_exact = |day: i64| {
+        let (_, known, is_exact) = read(&engine, day * DAY + HOUR, 5 * MINUTE)[0];
+        assert_eq!(known, 3 * 1439, "no day is missing");
+        is_exact
+    };
+    // Thinned, joined, and too old.
+    for (now, exact) in [(10, [false, true]), (40, [false, true]), (90, [false, false])] {
+        engine.maintain(TimestampMs(now * DAY)).expect("maintained");
+        assert_eq!([0, 1].map(is_exact), exact, "day {now}");
+    }
 }
