@@ -3,6 +3,7 @@
 //! Samples are read in pieces of time, each about as large as a node likes to send, and written in their order. Writing the same
 //! samples twice changes nothing, so an import that broke off is simply repeated.
 
+mod blocks;
 mod openmetrics;
 mod parquet;
 mod prometheus;
@@ -73,8 +74,13 @@ Examples:
   saturnctl import prometheus http://old:9090 --last 1y --tenant payments
   saturnctl import prometheus http://name:password@mimir:8080/prometheus --match '{job=\"node\"}'
 
-Any server that answers remote-read will do, at URL/api/v1/read. For a folder of blocks, start a Prometheus on it.")]
+Any server that answers remote-read will do, at URL/api/v1/read.")]
     Prometheus(FromServer),
+    /// Read a folder with blocks of Prometheus, Thanos, Mimir or Cortex, by default all of it.
+    #[command(after_help = "\
+Example:
+  saturnctl import prometheus-blocks /var/lib/prometheus/metrics2 --tenant payments")]
+    PrometheusBlocks(FromBlocks),
     /// Copy samples of VictoriaMetrics, by default those of the last 30 days.
     #[command(after_help = "\
 Example:
@@ -107,6 +113,17 @@ pub(crate) struct FromFile {
     into: Into,
 }
 
+#[derive(Args)]
+pub(crate) struct FromBlocks {
+    /// A data directory, a snapshot, or one block.
+    #[arg(value_name = "FOLDER")]
+    folder: PathBuf,
+    #[command(flatten)]
+    what: What,
+    #[command(flatten)]
+    into: Into,
+}
+
 /// Who gets the samples.
 #[derive(Args)]
 struct Into {
@@ -129,6 +146,7 @@ struct What {
 
 const DAY_MS: i64 = 24 * 3_600_000;
 const MONTH: DefaultRange = DefaultRange { length: Duration::from_secs(30 * 24 * 3600), age: Duration::ZERO };
+const ALL_TIME: DefaultRange = DefaultRange { length: Duration::from_hours(100 * 365 * 24), ..MONTH };
 
 impl What {
     fn bounds_ms(&self) -> Result<(i64, i64), WrongUsage> {
@@ -210,59 +228,71 @@ pub(crate) async fn export(api: &Api, command: &ExportCommand) -> anyhow::Result
 }
 
 pub(crate) async fn import(api: &Api, command: &ImportCommand, output: Output) -> anyhow::Result<Exit> {
-    let into = match command {
-        ImportCommand::Prometheus(args) | ImportCommand::Victoriametrics(args) => {
-            check_retention(api, &args.into, args.what.bounds_ms()?.0).await?;
-            &args.into
-        }
-        ImportCommand::Openmetrics(args) => &args.into,
-    };
-    let mut writer = Writer::new(api, into.tenant.name());
+    let (ImportCommand::Prometheus(FromServer { into, .. })
+    | ImportCommand::Victoriametrics(FromServer { into, .. })
+    | ImportCommand::PrometheusBlocks(FromBlocks { into, .. })
+    | ImportCommand::Openmetrics(FromFile { into, .. })) = command;
+    let (kept, mut writer) = (Kept::ask(api, into).await?, Writer::new(api, into.tenant.name()));
+    if let ImportCommand::Prometheus(args) | ImportCommand::Victoriametrics(args) = command {
+        kept.check(args.what.bounds_ms()?.0)?;
+    }
     match command {
         ImportCommand::Prometheus(args) => prometheus::import(args, &mut writer).await?,
+        ImportCommand::PrometheusBlocks(args) => blocks::import(args, &kept, &mut writer).await?,
         ImportCommand::Victoriametrics(args) => victoriametrics::import(args, &mut writer).await?,
-        ImportCommand::Openmetrics(args) => openmetrics::import(api, args, &mut writer).await?,
+        ImportCommand::Openmetrics(args) => openmetrics::import(args, &kept, &mut writer).await?,
     }
     writer.finish(output).await
 }
 
-/// Refuses samples of days that the tenant does not keep: a day that retention takes while it is imported would lack the rest.
-async fn check_retention(api: &Api, into: &Into, from_ms: i64) -> anyhow::Result<()> {
-    if into.force {
-        return Ok(());
-    }
-    let path = match into.tenant.name() {
-        Some(tenant) => format!("/api/v1/admin/tenants/{tenant}"),
-        None => "/api/v1/admin/tenants".to_owned(),
-    };
-    let kept = match into.tenant.name() {
-        Some(_) => api.report_to_operator::<TenantReport>(&path, &[]).await,
-        None => api.report_to_operator::<Vec<TenantReport>>(&path, &[]).await.and_then(|mut all| {
-            (!all.is_empty()).then(|| all.swap_remove(0)).context("there are no settings for all tenants")
-        }),
-    };
-    let kept = match kept {
-        Ok(report) => report.settings.into_iter().find(|setting| setting.name == "retention"),
-        Err(error) => {
-            tell(&format!(
-                "cannot see how long the tenant's samples are kept ({error:#}): make sure that its retention is longer than the import\n"
-            ));
-            None
+/// From when on a tenant keeps samples. Older ones are refused: a day that retention takes while it is imported would lack the rest.
+#[derive(Default)]
+struct Kept {
+    /// `None`: all are taken.
+    from_ms: Option<i64>,
+    advice: String,
+}
+
+impl Kept {
+    async fn ask(api: &Api, into: &Into) -> anyhow::Result<Self> {
+        if into.force {
+            return Ok(Self::default());
         }
-    };
-    let Some(kept) = kept.filter(|kept| kept.value != "forever") else { return Ok(()) };
-    let kept_ms = parse_duration(&kept.value).map_err(|error| anyhow::anyhow!("{error}"))?;
-    // Whole days go.
-    if from_ms < (now_ms() - kept_ms).div_euclid(DAY_MS) * DAY_MS {
+        let path = "/api/v1/admin/tenants";
+        let report = match into.tenant.name() {
+            Some(tenant) => api.report_to_operator::<TenantReport>(&format!("{path}/{tenant}"), &[]).await,
+            None => api
+                .report_to_operator::<Vec<TenantReport>>(path, &[])
+                .await
+                .and_then(|all| all.into_iter().next().context("there are no settings for all tenants")),
+        };
+        let kept = match report {
+            Ok(report) => report.settings.into_iter().find(|setting| setting.name == "retention"),
+            Err(error) => {
+                tell(&format!(
+                    "cannot see how long the tenant's samples are kept ({error:#}): make sure that its retention is longer than the import\n"
+                ));
+                None
+            }
+        };
+        let Some(kept) = kept.filter(|kept| kept.value != "forever") else { return Ok(Self::default()) };
+        let kept_ms = parse_duration(&kept.value).map_err(|error| anyhow::anyhow!("{error}"))?;
         let name = into.tenant.name().map_or("--all".to_owned(), |tenant| format!("--tenant {tenant}"));
-        bail!(
-            "the samples begin at {}, but the tenant keeps samples for {}: run `saturnctl tenant set {name} retention=forever` \
-             first and set it back after the import, or lose what is older with --force",
-            rfc3339(from_ms),
+        let advice = format!(
+            "the tenant keeps samples for {}: run `saturnctl tenant set {name} retention=forever` first and set it back after \
+             the import, or lose what is older with --force",
             kept.value
         );
+        // Whole days go.
+        Ok(Self { from_ms: Some((now_ms() - kept_ms).div_euclid(DAY_MS) * DAY_MS), advice })
     }
-    Ok(())
+
+    fn check(&self, time_ms: i64) -> anyhow::Result<()> {
+        if self.from_ms.is_some_and(|from_ms| time_ms < from_ms) {
+            bail!("there are samples of {}, but {}", rfc3339(time_ms), self.advice);
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! * [`remote_write`]: Prometheus remote-write 1.0, walked in place without copying labels; [`remote_write2`]: 2.0,
 //!   written out as 1.0.
 //! * [`remote_read`]: its counterpart, sampled and streamed.
+//! * [`blocks`]: the files of Prometheus's storage, for imports.
 //! * [`histogram`]: the message of a native histogram in both; [`notes`]: those of exemplars and metadata.
 //! * [`snappy`]: block decompression that checks the claimed size before allocating.
 //! * [`report`]: a node's reports for its operator; [`operator`]: how operators authenticate.
@@ -13,6 +14,7 @@
 //! Nothing here does IO or knows about shards' owners.
 
 pub mod audit;
+pub mod blocks;
 pub mod convert;
 pub mod exposition;
 mod fields;

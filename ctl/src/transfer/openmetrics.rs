@@ -11,7 +11,7 @@ use saturn_proto::remote_read::{PbSample, TimeSeries, labels_to_messages};
 
 use super::prometheus::read_piece;
 use super::writer::Writer;
-use super::{FromFile, Pieces, ToFile, check_retention, same_once};
+use super::{FromFile, Kept, Pieces, ToFile, same_once};
 use crate::api::Api;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{is_unread, print, tell};
@@ -63,13 +63,13 @@ pub(super) async fn export(api: &Api, args: &ToFile) -> anyhow::Result<Exit> {
     Ok(Exit::Success)
 }
 
-pub(super) async fn import(api: &Api, args: &FromFile, writer: &mut Writer<'_>) -> anyhow::Result<()> {
+pub(super) async fn import(args: &FromFile, kept: &Kept, writer: &mut Writer<'_>) -> anyhow::Result<()> {
     let name = args.file.display();
     let reader: Box<dyn std::io::Read> = match args.file.to_str() {
         Some("-") => Box::new(std::io::stdin()),
         _ => Box::new(File::open(&args.file).with_context(|| format!("cannot read {name}"))?),
     };
-    let (mut collected, mut count, mut is_checked, mut ended) = (HashMap::new(), 0, false, false);
+    let (mut collected, mut count, mut ended) = (HashMap::new(), 0, false);
     for (number, line) in (1..).zip(BufReader::new(reader).lines()) {
         let line = line.with_context(|| format!("cannot read {name}"))?;
         let line = line.trim();
@@ -90,9 +90,7 @@ pub(super) async fn import(api: &Api, args: &FromFile, writer: &mut Writer<'_>) 
         });
         let (labels, value, timestamp) =
             parsed.map_err(|reason| anyhow::anyhow!("{name}, line {number}: {reason}: {line}"))?;
-        if !std::mem::replace(&mut is_checked, true) {
-            check_retention(api, &args.into, timestamp).await?;
-        }
+        kept.check(timestamp)?;
         collected.entry(labels).or_insert_with(Vec::new).push(PbSample { value, timestamp });
         count += 1;
         if count >= SAMPLES_TOGETHER {

@@ -44,13 +44,15 @@ impl<'a> Writer<'a> {
     }
 
     /// Takes some samples of a series, ascending in time.
-    pub(super) async fn push(&mut self, mut series: TimeSeries) -> anyhow::Result<()> {
-        while series.samples.len() > SAMPLES_MAX {
-            let rest = series.samples.split_off(SAMPLES_MAX);
-            let part = TimeSeries { samples: std::mem::replace(&mut series.samples, rest), ..series.clone() };
-            self.add(TimeSeries { histograms: Vec::new(), ..part }).await?;
+    pub(super) async fn push(&mut self, series: TimeSeries) -> anyhow::Result<()> {
+        let part = || TimeSeries { labels: series.labels.clone(), ..TimeSeries::default() };
+        for samples in series.samples.chunks(SAMPLES_MAX) {
+            self.add(TimeSeries { samples: samples.to_vec(), ..part() }).await?;
         }
-        self.add(series).await
+        for histograms in series.histograms.chunks(SAMPLES_MAX / HISTOGRAM) {
+            self.add(TimeSeries { histograms: histograms.to_vec(), ..part() }).await?;
+        }
+        Ok(())
     }
 
     async fn add(&mut self, series: TimeSeries) -> anyhow::Result<()> {

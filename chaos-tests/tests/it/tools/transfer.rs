@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::remote_write::{self, NativeHistogram};
 use saturn_chaos_tests::{
     Cluster, Endpoint, Process, Prometheus, PrometheusOptions, eventually, free_ports, now_ms, peer_binary,
 };
@@ -81,6 +82,11 @@ async fn history_comes_from_other_systems_and_goes_to_them() -> Result<()> {
     let got = figures(&cluster.endpoint(0, "b"), &QUERIES, end_ms).await?;
     ensure!(got == expected, "{got}\ninstead of\n{expected}");
 
+    let text = cluster
+        .saturnctl(0, &["import", "prometheus-blocks", &blocks.display().to_string(), "--tenant", "d"])?;
+    let got = figures(&cluster.endpoint(0, "d"), &QUERIES, end_ms).await?;
+    ensure!(got == expected && text.contains(&samples.to_string()), "{text}{got}\ninstead of\n{expected}");
+
     // The same by way of VictoriaMetrics.
     let address = format!("127.0.0.1:{}", free_ports(1)[0]);
     let mut command = Command::new(peer_binary("victoria-metrics", "victoria-metrics")?);
@@ -123,7 +129,7 @@ async fn files_that_cannot_be_right_are_refused_in_words() -> Result<()> {
         ("a 1\n# EOF\n", "line 1: it has no time"),
         ("a 1 1767225600.000\n", "does not end with # EOF"),
         ("a{x=1} 1 5\n# EOF\n", "line 1: the value of a label is not in quotes"),
-        ("a 1 5\n# EOF\n", "retention=forever"),
+        ("a 1 99999999999\nb 1 5\n# EOF\n", "retention=forever"),
     ] {
         std::fs::write(&file, text)?;
         let args =
@@ -131,5 +137,106 @@ async fn files_that_cannot_be_right_are_refused_in_words() -> Result<()> {
         let refused = cluster.saturnctl(0, &args).err().context(text)?;
         ensure!(format!("{refused:#}").contains(reason), "{refused:#}");
     }
+    cluster.finish().await
+}
+
+/// Two series of floats and two of native histograms, with 300 samples each, from `start` on.
+fn mixed_request(start: i64) -> Vec<u8> {
+    let mut request = Vec::new();
+    let times = || (0..300_i32).map(|at| (start + i64::from(at * 3000 + at % 7), f64::from(at % 170)));
+    for (kind, whole) in [("whole", true), ("float", false)] {
+        let labels =
+            remote_write::encode_labels(&[("__name__".into(), "f".into()), ("kind".into(), kind.into())]);
+        let floats: Vec<_> = times().map(|(time, value)| (time, value / 7.0)).collect();
+        remote_write::put_series(&mut request, &labels, &floats);
+        let histogram = |(timestamp_ms, value): (i64, f64)| NativeHistogram {
+            timestamp_ms,
+            schema: 0,
+            whole,
+            count: value * value + value + 4.0,
+            zero_count: 0.0,
+            sum: value / 3.0,
+            first_index: -2,
+            buckets: vec![value * value + 1.0, 2.0, value + 1.0],
+            bounds: Vec::new(),
+            reset_hint: 0,
+        };
+        remote_write::put_histograms(
+            &mut request,
+            &[("__name__", "h"), ("kind", kind)],
+            &[],
+            &times().map(histogram).collect::<Vec<_>>(),
+        );
+    }
+    remote_write::compress(&request)
+}
+
+#[tokio::test]
+async fn blocks_come_with_their_histograms_and_without_what_was_deleted() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let flags = [
+        "--web.enable-admin-api",
+        "--web.enable-remote-write-receiver",
+        "--enable-feature=native-histograms",
+    ];
+    let options =
+        PrometheusOptions { extra_args: flags.map(str::to_owned).to_vec(), ..PrometheusOptions::default() };
+    let first = Prometheus::start(cluster.folder(), &options).await?;
+    let start = now_ms() - 1_000_000;
+    let reply = first.endpoint().write_body(mixed_request(start)).await?;
+    ensure!(reply.status == 204, "{reply:?}");
+    first.endpoint().post_form("/api/v1/admin/tsdb/snapshot", &[]).await?;
+    let only_entry =
+        |folder: std::path::PathBuf| anyhow::Ok(folder.read_dir()?.next().context("it is empty")??.path());
+    let block = only_entry(only_entry(cluster.folder().join("prometheus/snapshots"))?)?;
+
+    // Only a block that a server has loaded gets tombstones.
+    let folder = cluster.folder().join("second");
+    let data = folder.join("prometheus");
+    std::fs::create_dir_all(&data)?;
+    let moved = data.join(block.file_name().context("a name")?);
+    std::fs::rename(block, &moved)?;
+    let second = Prometheus::start(&folder, &options).await?;
+    let form = [("match[]", r#"f{kind="whole"}"#.to_owned()), ("end", (start / 1000 + 100).to_string())];
+    let reply = second.endpoint().post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
+    ensure!(reply.status == 204, "{reply:?}");
+
+    let import = |tenant| {
+        cluster.saturnctl(
+            0,
+            &[
+                "import",
+                "prometheus-blocks",
+                &data.display().to_string(),
+                "--match",
+                "{kind!=''}",
+                "--tenant",
+                tenant,
+            ],
+        )
+    };
+    import("a")?;
+    // Prometheus 2.42 misreads float histograms in its own blocks, so histograms are compared with what was sent.
+    let (sent, end) = (cluster.endpoint(0, "sent"), now_ms());
+    sent.write_body(mixed_request(start)).await?;
+    for (query, source) in [("f[1h]", second.endpoint()), ("h[1h]", sent)] {
+        let expected = figures(&source, &[query], end).await?;
+        let got = figures(&cluster.endpoint(0, "a"), &[query], end).await?;
+        ensure!(got == expected && got.lines().count() == 2, "{got}\ninstead of\n{expected}");
+    }
+    drop((first, second));
+
+    let thanos = format!(
+        r#"{{"minTime":{start},"maxTime":{end},"thanos":{{"labels":{{"site":"x","__org_id__":"t"}}}}}}"#
+    );
+    std::fs::write(moved.join("meta.json"), thanos)?;
+    import("b")?;
+    let names = cluster.endpoint(0, "b").data("/api/v1/labels", &[]).await?;
+    ensure!(names == serde_json::json!(["__name__", "kind", "site"]), "{names}");
+    let mut chunks = std::fs::read(moved.join("chunks/000001"))?;
+    chunks[20] ^= 1;
+    std::fs::write(moved.join("chunks/000001"), chunks)?;
+    let refused = format!("{:?}", import("c"));
+    ensure!(refused.contains("a chunk is damaged"), "{refused}");
     cluster.finish().await
 }

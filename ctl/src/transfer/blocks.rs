@@ -1,0 +1,169 @@
+//! A folder with blocks of Prometheus, Thanos, Mimir or Cortex. No server has to run for it.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::io::{BufReader, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use saturn_model::Matcher;
+use saturn_proto::blocks::{Index, deletions};
+use saturn_proto::remote_read::{Label, TimeSeries};
+use serde::Deserialize;
+
+use super::writer::Writer;
+use super::{ALL_TIME, FromBlocks, Kept};
+use crate::terminal::output::tell;
+use crate::terminal::progress::Progress;
+use crate::terminal::table::counted;
+use crate::time::rfc3339;
+
+const META: &str = "meta.json";
+
+/// What `meta.json` says.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Block {
+    #[serde(skip)]
+    folder: PathBuf,
+    min_time: i64,
+    max_time: i64,
+    #[serde(default)]
+    thanos: Thanos,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Thanos {
+    /// Of all series. Mimir has the tenant here, under a name that begins with `__`.
+    labels: Option<BTreeMap<String, String>>,
+    downsample: Downsample,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Downsample {
+    resolution: i64,
+}
+
+pub(super) async fn import(args: &FromBlocks, kept: &Kept, writer: &mut Writer<'_>) -> anyhow::Result<()> {
+    let (matchers, (start, end)) = (args.what.matchers()?, args.what.range.bounds_ms(&ALL_TIME)?);
+    let wanted =
+        find(&args.folder)?.into_iter().filter(|block| block.min_time <= end && start < block.max_time);
+    let (blocks, coarse): (Vec<_>, Vec<_>) =
+        wanted.partition(|block| block.thanos.downsample.resolution == 0);
+    if !coarse.is_empty() {
+        tell(&format!("leaving out {} that Thanos has downsampled\n", counted(coarse.len() as u64, "block")));
+    }
+    let mut progress = Progress::start();
+    for (done, block) in blocks.iter().enumerate() {
+        kept.check(block.min_time.max(start))?;
+        progress.show(done, blocks.len(), &format!("from {}", rfc3339(block.min_time)));
+        let imported = block.import(&matchers, (start, end), writer).await;
+        imported.with_context(|| format!("cannot import the block {}", block.folder.display()))?;
+    }
+    progress.clear();
+    if let Some(last) =
+        blocks.iter().map(|block| block.max_time).max().filter(|_| args.folder.join("wal").exists())
+    {
+        tell(&format!(
+            "the blocks end at {}: get later samples from a snapshot, or with `saturnctl import prometheus`\n",
+            rfc3339(last)
+        ));
+    }
+    Ok(())
+}
+
+/// What is in a folder, sorted by name.
+fn entries(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let listed =
+        std::fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> = listed.with_context(|| format!("cannot read {}", folder.display()))?;
+    paths.sort();
+    Ok(paths)
+}
+
+/// The blocks in a folder, or the one that it is, the oldest first.
+fn find(folder: &Path) -> anyhow::Result<Vec<Block>> {
+    // Blocks that are being written or deleted have an ending, or a mark.
+    let is_live = |block: &PathBuf| block.extension().is_none() && !block.join("deletion-mark.json").exists();
+    let folders = entries(folder)?.into_iter().filter(is_live).chain([folder.to_owned()]);
+    let mut blocks = Vec::new();
+    for folder in folders.filter(|folder| folder.join(META).exists()) {
+        let unreadable = || format!("cannot read {}", folder.join(META).display());
+        let meta = std::fs::read(folder.join(META)).with_context(unreadable)?;
+        let block = serde_json::from_slice(&meta).with_context(unreadable)?;
+        blocks.push(Block { folder, ..block });
+    }
+    ensure!(
+        !blocks.is_empty(),
+        "there are no blocks in {}: name the data directory of a Prometheus, a snapshot, or one block",
+        folder.display()
+    );
+    blocks.sort_by_key(|block| block.min_time);
+    Ok(blocks)
+}
+
+impl Block {
+    async fn import(
+        &self,
+        selectors: &[Vec<Matcher>],
+        (start, end): (i64, i64),
+        writer: &mut Writer<'_>,
+    ) -> anyhow::Result<()> {
+        let open = |path: PathBuf| {
+            File::open(&path).map(BufReader::new).with_context(|| format!("cannot read {}", path.display()))
+        };
+        let mut index = Index::open(open(self.folder.join("index"))?).context("cannot read its index")?;
+        let mut files: HashMap<usize, BufReader<File>> = HashMap::new();
+        let deleted = match std::fs::read(self.folder.join("tombstones")) {
+            Err(error) if error.kind() == ErrorKind::NotFound => HashMap::new(),
+            read => deletions(&read?)?,
+        };
+        while let Some(found) = index.next_series()? {
+            let mut series =
+                TimeSeries { labels: self.with_own_labels(found.labels), ..TimeSeries::default() };
+            let value = |name: &str| {
+                series.labels.iter().find(|label| label.name == name).map_or("", |label| &label.value)
+            };
+            if !selectors
+                .iter()
+                .any(|matchers| matchers.iter().all(|matcher| matcher.matches(value(matcher.name()))))
+            {
+                continue;
+            }
+            for chunk in
+                found.chunks.iter().filter(|chunk| *chunk.times.start() <= end && start <= *chunk.times.end())
+            {
+                let file = match files.entry(chunk.file) {
+                    Entry::Occupied(open) => open.into_mut(),
+                    Entry::Vacant(new) => {
+                        new.insert(open(self.folder.join(format!("chunks/{:06}", chunk.file + 1)))?)
+                    }
+                };
+                chunk.read(file, &mut series)?;
+            }
+            let deleted = deleted.get(&found.number).map_or(&[][..], Vec::as_slice);
+            let is_wanted = |time: i64| {
+                (start..=end).contains(&time) && !deleted.iter().any(|times| times.contains(&time))
+            };
+            series.samples.retain(|sample| is_wanted(sample.timestamp));
+            series.histograms.retain(|histogram| is_wanted(histogram.timestamp));
+            writer.push(series).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds Thanos's external labels, as its queries do: without them, the series of several servers would be one.
+    fn with_own_labels(&self, mut labels: Vec<Label>) -> Vec<Label> {
+        for (name, value) in self.thanos.labels.iter().flatten().filter(|(name, _)| !name.starts_with("__")) {
+            let label = Label { name: name.clone(), value: value.clone() };
+            match labels.binary_search_by(|label| label.name.cmp(name)) {
+                Ok(at) => labels[at] = label,
+                Err(at) => labels.insert(at, label),
+            }
+        }
+        labels
+    }
+}

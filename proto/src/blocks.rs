@@ -1,0 +1,184 @@
+//! Blocks of Prometheus's storage, which Thanos, Mimir and Cortex write, too: their series, deletions and chunks.
+//!
+//! Source: `tsdb/docs/format/` of Prometheus. The caller opens the files. Postings are not read: whoever imports a block wants most of it.
+
+mod chunks;
+
+use std::collections::HashMap;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::ops::RangeInclusive;
+
+pub use chunks::decode_chunk;
+
+use crate::remote_read::{Label, TimeSeries};
+use crate::varint::{take_varint, unzigzag};
+
+const INDEX_MAGIC: [u8; 4] = [0xba, 0xaa, 0xd7, 0x00];
+const TOMBSTONES_HEADER: [u8; 5] = [0x01, 0x30, 0xba, 0x30, 1];
+/// Six offsets, without their checksum.
+const CONTENTS_BYTES: u8 = 48;
+/// Series begin at multiples of this, and are numbered by them.
+const SERIES_ALIGNMENT: u64 = 16;
+
+/// The series of a block's file `index`, one after the other.
+#[derive(Debug)]
+pub struct Index<R> {
+    file: R,
+    symbols: Vec<String>,
+    /// Where the file is, and where the series end.
+    at: u64,
+    end: u64,
+}
+
+/// A series of a block.
+#[derive(Debug)]
+pub struct BlockSeries {
+    /// By which deletions name it.
+    pub number: u64,
+    /// Sorted by name.
+    pub labels: Vec<Label>,
+    /// Ascending in time.
+    pub chunks: Vec<ChunkPlace>,
+}
+
+/// Where some samples are.
+#[derive(Debug)]
+pub struct ChunkPlace {
+    /// Of the first and the last one, in milliseconds.
+    pub times: RangeInclusive<i64>,
+    /// Which file of the folder `chunks`, from 0.
+    pub file: usize,
+    offset: u64,
+}
+
+fn damaged(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{what} is damaged"))
+}
+
+fn array<const N: usize>(file: &mut impl Read) -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    file.read_exact(&mut bytes).map(|()| bytes)
+}
+
+/// A varint, and how many bytes it took.
+fn length(file: &mut impl Read) -> io::Result<(u64, u64)> {
+    let mut value = 0;
+    for at in 0..5 {
+        let [byte] = array(file)?;
+        value |= u64::from(byte & 0x7f) << (7 * at);
+        if byte < 0x80 {
+            return Ok((value, at + 1));
+        }
+    }
+    Err(damaged("a length"))
+}
+
+/// So many bytes, if the checksum behind them is right.
+fn checked(file: &mut impl Read, len: u64, what: &str) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    file.take(len).read_to_end(&mut bytes)?;
+    let is_whole = array(file).is_ok_and(|sum| u32::from_be_bytes(sum) == crc32c::crc32c(&bytes));
+    if is_whole { Ok(bytes) } else { Err(damaged(what)) }
+}
+
+impl<R: Read + Seek> Index<R> {
+    /// Reads the texts of all labels.
+    ///
+    /// # Errors
+    /// If the file cannot be read, is damaged, or has another format.
+    pub fn open(mut file: R) -> io::Result<Self> {
+        match array::<5>(&mut file)? {
+            [magic @ .., 2 | 3] if magic == INDEX_MAGIC => {}
+            _ => return Err(io::Error::other("it is not an index of Prometheus 2.1 or newer")),
+        }
+        file.seek(SeekFrom::End(-i64::from(CONTENTS_BYTES) - 4))?;
+        let contents = checked(&mut file, CONTENTS_BYTES.into(), "the table of contents")?;
+        let offsets: Vec<u64> = contents.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
+        let at = offsets[1];
+        // A section that is not there has the offset 0.
+        let end = offsets[2..].iter().copied().filter(|offset| *offset >= at).min().unwrap_or(at);
+        file.seek(SeekFrom::Start(offsets[0]))?;
+        let len = u32::from_be_bytes(array(&mut file)?);
+        let symbols = symbols(&checked(&mut file, len.into(), "the table of symbols")?);
+        let symbols = symbols.ok_or_else(|| damaged("the table of symbols"))?;
+        file.seek(SeekFrom::Start(at))?;
+        Ok(Self { file, symbols, at, end })
+    }
+
+    /// The next series.
+    ///
+    /// # Errors
+    /// As [`Index::open`].
+    pub fn next_series(&mut self) -> io::Result<Option<BlockSeries>> {
+        let number = self.at.div_ceil(SERIES_ALIGNMENT);
+        let start = number.saturating_mul(SERIES_ALIGNMENT);
+        if start >= self.end {
+            return Ok(None);
+        }
+        self.file.seek_relative((start - self.at).cast_signed())?;
+        let (len, len_bytes) = length(&mut self.file)?;
+        let bytes = checked(&mut self.file, len, "a series")?;
+        self.at = start + len_bytes + len + 4;
+        self.series(number, &bytes).map(Some).ok_or_else(|| damaged("a series"))
+    }
+
+    fn series(&self, number: u64, bytes: &[u8]) -> Option<BlockSeries> {
+        let mut at = 0;
+        let mut next = || take_varint(bytes, &mut at);
+        let symbol = |number: u64| self.symbols.get(usize::try_from(number).ok()?).cloned();
+        let labels = (0..next()?).map(|_| Some(Label { name: symbol(next()?)?, value: symbol(next()?)? }));
+        let labels = labels.collect::<Option<_>>()?;
+        let (mut chunks, mut last, mut place) = (Vec::new(), 0_i64, 0_u64);
+        for chunk in 0..next()? {
+            let first = if chunk == 0 { unzigzag(next()?) } else { last.wrapping_add_unsigned(next()?) };
+            last = first.wrapping_add_unsigned(next()?);
+            place = if chunk == 0 { next()? } else { place.wrapping_add_signed(unzigzag(next()?)) };
+            let (file, offset) = (usize::try_from(place >> 32).ok()?, place & 0xffff_ffff);
+            chunks.push(ChunkPlace { times: first..=last, file, offset });
+        }
+        Some(BlockSeries { number, labels, chunks })
+    }
+}
+
+fn symbols(bytes: &[u8]) -> Option<Vec<String>> {
+    let (count, mut at) = (u32::from_be_bytes(*bytes.first_chunk()?), 4);
+    let symbol = |_| {
+        let len = usize::try_from(take_varint(bytes, &mut at)?).ok()?;
+        let text = bytes.get(at..)?.get(..len)?;
+        at += len;
+        Some(String::from_utf8_lossy(text).into_owned())
+    };
+    (0..count).map(symbol).collect()
+}
+
+impl ChunkPlace {
+    /// Adds its samples to a series.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or the chunk is damaged or has an unknown encoding.
+    pub fn read(&self, file: &mut (impl Read + Seek), series: &mut TimeSeries) -> io::Result<()> {
+        // Chunks mostly follow each other, and so a buffer stays in use.
+        let distance = self.offset.cast_signed() - file.stream_position()?.cast_signed();
+        file.seek_relative(distance)?;
+        let (len, _) = length(file)?;
+        let bytes = checked(file, len + 1, "a chunk")?;
+        decode_chunk(bytes[0].into(), &bytes[1..], series).map_err(io::Error::other)
+    }
+}
+
+/// The deleted times of a block's series, by their numbers, from its file `tombstones`.
+///
+/// # Errors
+/// If it is damaged.
+pub fn deletions(bytes: &[u8]) -> io::Result<HashMap<u64, Vec<RangeInclusive<i64>>>> {
+    let what = "the list of deletions";
+    let mut rest = bytes.strip_prefix(&TOMBSTONES_HEADER).ok_or_else(|| damaged(what))?;
+    let len = rest.len().saturating_sub(4);
+    let bytes = checked(&mut rest, len as u64, what)?;
+    let (mut deleted, mut at) = (HashMap::<u64, Vec<_>>::new(), 0);
+    while at < len {
+        let mut next = || take_varint(&bytes, &mut at).ok_or_else(|| damaged(what));
+        deleted.entry(next()?).or_default().push(unzigzag(next()?)..=unzigzag(next()?));
+    }
+    Ok(deleted)
+}
