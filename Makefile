@@ -90,6 +90,12 @@ excess: build test-deps ## what becomes of ten times the load, and of other tena
 	cargo build --locked --release --package saturn-chaos-tests --bin excess
 	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/excess docs/reliability.md
 
+# Needs `weed`, the server of SeaweedFS, in the PATH: 20 minutes.
+.PHONY: archive-faults
+archive-faults: build ## an archive that is slow, then gone, and a cluster that comes back from it, into docs/reliability.md
+	cargo build --locked --release --package saturn-chaos-tests --bin archive
+	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/archive docs/reliability.md
+
 .PHONY: churn
 churn: build ## 90 minutes of series that come and go; memory must be flat over the last hour
 	cargo build --locked --release --package saturn-benches --bin churn

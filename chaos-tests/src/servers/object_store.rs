@@ -27,12 +27,35 @@ impl ObjectStore {
         let address = format!("127.0.0.1:{port}");
         let mut command = Command::new(binary);
         command.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
-        let mut process = Process::spawn("moto", &mut command, &folder.join("moto.log"))?;
-        wait_ready(&mut process, &address, "/moto-api/data.json").await?;
-        let bucket = format!("http://{address}/{}", Self::BUCKET);
-        let made = reqwest::Client::new().put(bucket).send().await?;
+        Self::with_bucket(Process::spawn("moto", &mut command, &folder.join("moto.log"))?, address).await
+    }
+
+    /// The same with SeaweedFS, which is fast enough for measurements. Its objects go to `folder`, too.
+    pub async fn start_seaweedfs(folder: &Path) -> Result<Self> {
+        let mut command = Command::new(peer_binary("weed", "seaweedfs, from conda-forge")?);
+        command.args(["server", "-s3", "-ip=127.0.0.1", "-s3.port.iceberg=0", "-master.telemetry=false"]);
+        command.args(["-master.volumeSizeLimitMB=256", "-volume.max=32", "-dir"]).arg(folder);
+        let users = r#"{"identities":[{"name":"anonymous","actions":["Admin","Read","Write","List"]}]}"#;
+        std::fs::write(folder.join("users.json"), users)?;
+        command.arg("-s3.config=users.json");
+        let ports = free_ports(8);
+        for (part, ports) in ["s3", "master", "volume", "filer"].into_iter().zip(ports.chunks(2)) {
+            command.args([format!("-{part}.port={}", ports[0]), format!("-{part}.port.grpc={}", ports[1])]);
+        }
+        let process = Process::spawn("weed", command.current_dir(folder), &folder.join("weed.log"))?;
+        Self::with_bucket(process, format!("127.0.0.1:{}", ports[0])).await
+    }
+
+    async fn with_bucket(mut process: Process, address: String) -> Result<Self> {
+        wait_ready(&mut process, &address, "/").await?;
+        let made = reqwest::Client::new().put(format!("http://{address}/{}", Self::BUCKET)).send().await?;
         ensure!(made.status().is_success(), "cannot make a bucket: {}", made.status());
         Ok(Self { process, address })
+    }
+
+    /// Where it listens: `HOST:PORT`.
+    pub fn address(&self) -> &str {
+        &self.address
     }
 
     /// What processes need to find it.

@@ -1,0 +1,260 @@
+//! `make archive-faults`: an archive that is far away, then gone, and a cluster that comes back from it, as the table in
+//! `docs/reliability.md`.
+
+#![expect(clippy::print_stdout, reason = "a command line talks through it")]
+
+use std::ops::Range;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::remote_write::Series;
+use saturn_chaos_tests::{
+    Answer, Cluster, ClusterOptions, Endpoint, ObjectStore, Outcome, Tolerance, Writer, WriterOptions,
+    eventually, now_ms, write_table,
+};
+use saturn_proto::report::ArchiveReport;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::watch;
+
+const MINUTE: i64 = 60_000;
+const DAY: i64 = 24 * 60 * MINUTE;
+const SERIES: i64 = 100;
+/// The cold query reads 30 of them. The last one is read while the store is gone.
+const DAYS: i64 = 31;
+const OUTAGE: Duration = Duration::from_secs(600);
+const DELAY: Duration = Duration::from_millis(100);
+const COLD_MAX: Duration = Duration::from_secs(3);
+const PATIENCE: Duration = Duration::from_secs(600);
+const URL: &str = "s3://saturn-tests/one";
+
+/// The way to the store.
+#[derive(Clone, Copy, PartialEq)]
+enum Link {
+    Near,
+    Far,
+    Cut,
+}
+
+/// Passes connections on to `target`, as `link` says. Returns its own URL.
+fn relay(target: String, link: watch::Receiver<Link>) -> Result<String> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind("127.0.0.1:0".parse()?)?;
+    let listener = socket.listen(4096)?;
+    let url = format!("http://{}", listener.local_addr()?);
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(pass(client, target.clone(), link.clone()));
+        }
+    });
+    Ok(url)
+}
+
+async fn pass(mut client: TcpStream, target: String, link: watch::Receiver<Link>) -> Result<()> {
+    let mut server = TcpStream::connect(target).await?;
+    client.set_nodelay(true)?;
+    let ((mut requests, mut to_client), (mut answers, mut to_server)) = (client.split(), server.split());
+    let asking = async {
+        let mut bytes = vec![0; 1 << 16];
+        loop {
+            let len = requests.read(&mut bytes).await?;
+            let link = *link.borrow();
+            ensure!(len > 0 && link != Link::Cut, "the connection ends");
+            if link == Link::Far {
+                tokio::time::sleep(DELAY).await;
+            }
+            to_server.write_all(&bytes[..len]).await?;
+        }
+    };
+    tokio::select! {
+        ended = asking => ended,
+        _ = tokio::io::copy(&mut answers, &mut to_client) => Ok(()),
+    }
+}
+
+struct Trial {
+    cluster: Cluster,
+    /// Where the old samples begin.
+    first_ms: i64,
+}
+
+impl Trial {
+    async fn start(endpoint: &str, first_ms: i64) -> Result<Self> {
+        let environment =
+            [("AWS_ENDPOINT", endpoint), ("AWS_ALLOW_HTTP", "true"), ("AWS_SKIP_SIGNATURE", "true")];
+        let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+        let flags = [
+            &format!("--archive.url={URL}"),
+            "--archive.release-above=100",
+            "--storage.tsdb.retention.time=forever",
+        ];
+        let extra_args = flags.map(str::to_owned).to_vec();
+        let options =
+            ClusterOptions { nodes: 3, zones: 3, environment, extra_args, ..ClusterOptions::default() };
+        let mut cluster = Cluster::start_with(options).await?;
+        cluster.tolerate(Tolerance::Warnings);
+        Ok(Self { cluster, first_ms })
+    }
+
+    fn old(&self) -> Endpoint {
+        self.cluster.endpoint(0, "old")
+    }
+
+    /// A sample each minute of these days.
+    async fn fill(&self, days: Range<i64>) -> Result<()> {
+        for number in 0..SERIES {
+            let sample = |minute: i64| {
+                (self.first_ms + minute * MINUTE, (minute * minute * (number + 7) % 1013) as f64)
+            };
+            let samples: Vec<_> = (days.start * 1440..days.end * 1440).map(sample).collect();
+            let series = [Series::new(&[("__name__", "load"), ("n", &number.to_string())], &samples)];
+            eventually("old samples are written", PATIENCE, async || {
+                Ok((self.old().write(&series).await?.status == 204).then_some(()))
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the archive has so many days, each as one object of each shard.
+    async fn archived(&self, days: i64) -> Result<()> {
+        eventually("all days are archived", PATIENCE, async || {
+            (0..3).try_for_each(|index| self.cluster.saturnctl(index, &["repair"]).map(drop))?;
+            self.cluster.saturnctl(0, &["archive", "save"])?;
+            let report = self.cluster.saturnctl(0, &["archive", "status", "--output", "json"])?;
+            let nodes = serde_json::from_str::<ArchiveReport>(&report)?.nodes;
+            let samples: u64 = nodes.iter().map(|node| node.samples).sum();
+            let are_days = nodes.iter().all(|node| node.objects == node.shards * days.unsigned_abs());
+            ensure!(are_days && samples == (SERIES * days * 1440).unsigned_abs(), "{report}");
+            Ok(Some(()))
+        })
+        .await
+    }
+
+    /// Lets the nodes keep only a few samples of the old days.
+    async fn release(&self) -> Result<()> {
+        self.cluster
+            .saturnctl(0, &["tenant", "set", "--tenant", "old", "retention=2d", "retention_half_hours=1y"])?;
+        for index in 0..3 {
+            eventually("the samples have left the nodes", PATIENCE, async || {
+                let metrics = self.cluster.endpoint(index, "old").get("/metrics", &[]).await?.text;
+                let has = |line| metrics.lines().any(|found| found == line);
+                Ok((!has("saturn_storage_expired_segments_total 0")
+                    && has("saturn_storage_retention_waiting_segments 0"))
+                .then_some(()))
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// The quantile of each series over some days.
+    async fn quantiles(&self, days: Range<i64>) -> Result<Answer> {
+        let query = format!("quantile_over_time(0.9, load[{}d])", days.end - days.start);
+        self.old().query(&query, self.first_ms + days.end * DAY - 1).await.map(sorted)
+    }
+
+    /// A hundred answers, of which some need each sample and others only kept ones.
+    async fn answers(&self) -> Result<Vec<Answer>> {
+        let functions = ["stddev_over_time", "deriv", "max_over_time", "count_over_time"];
+        let mut answers = Vec::new();
+        for (at, function) in (0..100).zip(functions.iter().cycle()) {
+            let query = format!("{function}(load{{n=~'.?{}'}}[{}h])", at % 10, 1 + at % 50);
+            let answer =
+                self.old().query(&query, self.first_ms + DAY + at * 420 * MINUTE).await?.complete()?;
+            ensure!(!answer.is_empty(), "{query} found nothing");
+            answers.push(sorted(answer));
+        }
+        Ok(answers)
+    }
+
+    /// Writes while the store is gone. Returns how many writes were acknowledged, and what an answer said.
+    async fn outage(&self, link: &watch::Sender<Link>) -> Result<(usize, String)> {
+        let targets: Vec<_> = (0..3).map(|index| self.cluster.endpoint(index, "live")).collect();
+        let pause = Duration::from_millis(50);
+        let writer =
+            Writer::start(WriterOptions { number: 1, lanes: 4, targets: targets.clone(), retries: 0, pause });
+        link.send(Link::Cut)?;
+        let over = tokio::time::sleep(OUTAGE);
+        // It is too old for the nodes, and must stay there all the same.
+        self.fill(DAYS..DAYS + 1).await?;
+        let warnings = self.quantiles(DAYS - 1..DAYS).await?.warnings;
+        let warning = warnings
+            .iter()
+            .find(|warning| warning.contains("archive"))
+            .with_context(|| format!("{warnings:?}"))?;
+        over.await;
+        link.send(Link::Near)?;
+        let history = writer.stop().await?;
+        let failed = history.count(Outcome::Unknown) + history.count(Outcome::NotSent);
+        ensure!(failed == 0, "{failed} writes failed");
+        history.check(&targets[0]).await?;
+        Ok((history.count(Outcome::Acked), warning.clone()))
+    }
+}
+
+fn sorted(mut answer: Answer) -> Answer {
+    answer.result.as_array_mut().into_iter().for_each(|series| series.sort_by_key(ToString::to_string));
+    answer
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let file = std::env::args().nth(1).context("usage: archive FILE")?;
+    let folder = tempfile::tempdir()?;
+    let store = ObjectStore::start_seaweedfs(folder.path()).await?;
+    let link = watch::Sender::new(Link::Near);
+    let (endpoint, first_ms) =
+        (relay(store.address().to_owned(), link.subscribe())?, (now_ms() / DAY - DAYS - 5) * DAY);
+    let mut table = format!(
+        "Three nodes, 64 shards and SeaweedFS on one machine. {SERIES} series have a sample each minute of {DAYS} days.\n\n| what happens | result |\n|---|---|\n"
+    );
+    let mut row = |what: &str, result: String| {
+        println!("{what}: {result}");
+        table += &format!("| {what} | {result} |\n");
+    };
+
+    let trial = Trial::start(&endpoint, first_ms).await?;
+    trial.fill(0..DAYS).await?;
+    let (answers, month) = (trial.answers().await?, trial.quantiles(0..30).await?);
+    trial.archived(DAYS).await?;
+    trial.release().await?;
+    link.send(Link::Far)?;
+    let mut took = [Duration::ZERO; 2];
+    for took in &mut took {
+        let started = Instant::now();
+        let answer = trial.quantiles(0..30).await?.complete()?;
+        *took = started.elapsed();
+        ensure!(answer == month, "the archive gives other quantiles");
+    }
+    let [cold, cached] = took.map(|took| took.as_secs_f64());
+    row(
+        "a quantile of all series over 30 days, while each request to the store takes 100 ms more",
+        format!("the same answer as before, in {cold:.1} s; from the cache in {cached:.1} s"),
+    );
+
+    let (acknowledged, warning) = trial.outage(&link).await?;
+    row("the store is gone for 10 minutes", format!("{acknowledged} writes, none failed, none lost"));
+    row("a query needs it meanwhile", warning);
+    trial.archived(DAYS + 1).await?;
+    let verified = trial.cluster.saturnctl(0, &["archive", "verify", URL])?;
+    row(
+        "it is back, and gets a day that came meanwhile; `archive verify`",
+        verified.trim().replace('\n', " "),
+    );
+    trial.cluster.finish().await?;
+
+    let (trial, started) = (Trial::start(&endpoint, first_ms).await?, Instant::now());
+    trial.cluster.saturnctl(0, &["archive", "attach", "--yes"])?;
+    let seconds = started.elapsed().as_secs();
+    ensure!(trial.answers().await? == answers, "the new cluster gives other answers");
+    row(
+        "all disks are wiped; `archive attach`",
+        format!("takes {seconds} s; the same answers to 100 queries"),
+    );
+    trial.cluster.finish().await?;
+    write_table(Path::new(&file), "archive-faults", &table)?;
+    ensure!(took[0] < COLD_MAX, "the cold query took {cold:.1} s");
+    Ok(())
+}
