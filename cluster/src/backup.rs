@@ -1,13 +1,13 @@
 //! What an archive asks of the cluster, and what a restored cluster takes back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use saturn_model::{ShardId, TimestampMs};
 use saturn_ring::{ClusterId, KeyChange, Keys, MemberChange, SHARDS, TenantChanges, TenantRecord, Tenants};
 use serde::{Deserialize, Serialize};
 
 use crate::core::{Cluster, Refusal};
-use crate::shards::transfer::hash_of;
+use crate::shards::transfer::{WindowDigests, Windows, hash_of};
 
 /// Digests of a shard's samples, by the first milliseconds of their 2 h windows.
 type Digests = BTreeMap<TimestampMs, [u64; 256]>;
@@ -80,18 +80,29 @@ impl Cluster {
         Ok(held.map(|(shard, _)| shard).collect())
     }
 
-    /// Whether all replicas of a shard have these samples, and no others in these windows. Replicas are compared now and then, soon after
-    /// a window is over.
-    pub fn is_alike(&self, shard: ShardId, digests: &Digests) -> bool {
-        let Ok(authority) = self.authority() else { return false };
+    /// Whether all replicas of a shard have these samples, and no others in these windows. The manifest knows that of recent windows. About
+    /// others, such as imported history, the replicas are asked.
+    pub async fn is_alike(&self, shard: ShardId, digests: &Digests) -> bool {
+        let (Ok(authority), Ok(serving)) = (self.authority(), self.serving()) else { return false };
         let placement = authority.placement.load();
         let Some(record) = placement.record(shard).filter(|record| record.moving.is_none()) else {
             return false;
         };
-        if record.slots.iter().collect::<BTreeSet<_>>().len() == 1 {
+        let meta = authority.groups.shard_meta(shard).unwrap_or_default();
+        let hashes = digests.iter().map(|(window, digest)| (*window, hash_of(digest)));
+        let open: WindowDigests =
+            hashes.filter(|(window, hash)| !meta.is_sealed_as(window.0, hash)).collect();
+        if open.is_empty() {
             return true;
         }
-        let Some(meta) = authority.groups.shard_meta(shard) else { return false };
-        digests.iter().all(|(window, digest)| meta.is_sealed_as(window.0, &hash_of(digest)))
+        let (transfers, windows) =
+            (serving.mover.transfers(), Windows { starts: open.keys().copied().collect(), ..Windows::all() });
+        for node in record.slots.iter().filter(|node| **node != authority.me) {
+            let theirs = transfers.remote_digests((shard, record.epoch), node, &windows).await;
+            if !theirs.is_ok_and(|theirs| theirs.windows == open) {
+                return false;
+            }
+        }
+        true
     }
 }

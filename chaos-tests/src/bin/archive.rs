@@ -120,7 +120,6 @@ impl Trial {
     /// Waits until the archive has so many days, each as one object of each shard.
     async fn archived(&self, days: i64) -> Result<()> {
         eventually("all days are archived", PATIENCE, async || {
-            (0..3).try_for_each(|index| self.cluster.saturnctl(index, &["repair"]).map(drop))?;
             self.cluster.saturnctl(0, &["archive", "save"])?;
             let report = self.cluster.saturnctl(0, &["archive", "status", "--output", "json"])?;
             let nodes = serde_json::from_str::<ArchiveReport>(&report)?.nodes;

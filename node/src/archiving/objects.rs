@@ -15,7 +15,7 @@ use super::stored::Span;
 /// Pieces of 1 MiB that wait for the network.
 const PIECES_WAITING: usize = 8;
 
-/// Uploads all samples of some time. `before`: see `ShardSnapshot::archive`. `None` if the replicas have not been compared yet, or differ:
+/// Uploads all samples of some time. `before`: see `ShardSnapshot::archive`. `None` if the replicas differ, or one does not answer:
 /// then there is no object.
 pub(super) async fn upload(
     bucket: &Bucket,
@@ -32,7 +32,7 @@ pub(super) async fn upload(
         let made = made.await.context("cannot make an object for the archive")?;
         // Without an end there is no object.
         let (archived, summary, end) = made.context("cannot make an object for the archive")?;
-        if !cluster.is_alike(shard, &archived.windows) {
+        if !cluster.is_alike(shard, &archived.windows).await {
             drop(pieces);
             return Ok(None);
         }

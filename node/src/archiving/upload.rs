@@ -178,7 +178,7 @@ impl<'a> Shard<'a> {
         let from = (engine, &self.serving.cluster);
         let uploaded = objects::upload(self.bucket(), from, (shard, span, name), before.clone()).await?;
         let Some(object) = uploaded else {
-            tracing::debug!(%shard, key, "the replicas are not compared yet; archiving these samples later");
+            tracing::debug!(%shard, key, "the replicas differ, or one does not answer; archiving these samples later");
             return Ok(());
         };
         reach("archive: uploaded");

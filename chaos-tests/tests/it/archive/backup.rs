@@ -107,14 +107,6 @@ async fn old_samples_are_read_in_the_archive_and_a_lost_cluster_comes_back() -> 
     std::fs::write(&rules, "groups: [{name: g, rules: [{alert: Always, expr: vector(1)}]}]")?;
     cluster.saturnctl(0, &["rules", "load", &rules.display().to_string(), "--tenant", "old"])?;
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "payments", "write_rate_max=5000"])?;
-    // Only what all replicas have alike is archived.
-    for index in 0..3 {
-        // It needs the leaders of all shards.
-        eventually("replicas are compared", Duration::from_secs(30), async || {
-            cluster.saturnctl(index, &["repair"]).map(Some)
-        })
-        .await?;
-    }
     archived(&cluster, 1, samples).await?;
 
     let short = ["tenant", "set", "--tenant", "old", "retention=3d", "retention_half_hours=30d"];
