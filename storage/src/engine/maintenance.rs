@@ -45,6 +45,10 @@ fn round(store: &Store) -> Result<(), StorageError> {
     store.sweep();
     let now_ms = store.options.clock.now_ms();
     expiry::expire(store, now_ms)?;
+    // Days in memory have no kept samples: until they are flushed and merged, long queries read all of their samples.
+    if store.holds_backfill() {
+        store.flush_signal.request();
+    }
     loop {
         while store.flush_signal.is_wanted() {
             if store.maintenance_stop.wait(GIVE_WAY) {

@@ -31,6 +31,9 @@ use crate::segments::past::cache::PastCache;
 use crate::segments::retention::{Retention, Settled};
 use crate::wal::{self, Wal};
 
+/// Three samples a second for half an hour, and a little less than a day at 15 seconds.
+const LIVE_SAMPLES_PER_SERIES_MAX: i64 = 5400;
+
 /// Everything that the engine's threads share.
 #[derive(Debug)]
 pub(crate) struct Store {
@@ -179,6 +182,11 @@ impl Store {
     /// Whether memory reached the bound at which a flush starts.
     pub(crate) fn is_head_full(&self) -> bool {
         self.head_bytes() >= self.options.flush_head_bytes_max as u64
+    }
+
+    /// Whether memory holds more samples of each series than come in real time between two flushes.
+    pub(crate) fn holds_backfill(&self) -> bool {
+        self.metrics.head_samples.get() > self.metrics.series.get() * LIVE_SAMPLES_PER_SERIES_MAX
     }
 
     /// Whether memory holds the maximum number of series. A replay of the log ignores this limit.

@@ -422,6 +422,23 @@ fn maintenance_has_its_own_clock() {
 }
 
 #[test]
+fn a_backfill_does_not_wait_in_memory_for_the_next_flush() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let options =
+        EngineOptions { maintenance_interval: Duration::from_millis(10), ..EngineOptions::new(dir.path()) };
+    let engine = Engine::open(options, &mut Registry::default()).expect("opened");
+    let two_days: Vec<_> = (0..48 * HOUR).step_by(15_000).map(|time| (1, time, 1.0)).collect();
+    append(&engine, &two_days[..120]);
+    assert!(!engine.store().holds_backfill());
+    append(&engine, &two_days[120..]);
+    let is_flushed = (0..2000).any(|_| {
+        std::thread::sleep(Duration::from_millis(5));
+        engine.store().samples_in_memory() == 0
+    });
+    assert!(is_flushed);
+}
+
+#[test]
 fn a_tombstone_hides_at_once_spares_what_comes_later_and_is_forgotten() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), None);
