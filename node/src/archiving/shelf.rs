@@ -104,10 +104,13 @@ impl Shelf {
         // One damaged object says nothing about the others.
         let is_away = matches!(read, Err(_) | Ok(Err(ArchiveError::Unavailable { .. })));
         *self.failed.lock() = is_away.then(Instant::now);
-        match read {
+        let read = match read {
             Ok(read) => read.map_err(|error| text(&error)),
             Err(_) => Err(format!("it did not answer within {} s", limit.as_secs())),
-        }
+        };
+        read.inspect_err(|error| {
+            tracing::warn!(error, "cannot read the archive; answers lack most samples of old days")
+        })
     }
 
     /// Some rows of an object, by their keys.

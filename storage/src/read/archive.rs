@@ -66,13 +66,10 @@ impl Scan<'_> {
             Err(error) => {
                 places.into_iter().for_each(|place| self.sources[place].is_unread = true);
                 self.store.metrics.archive_failures.inc();
-                let (first_day, days) = (days[0].day.0, days.len());
-                tracing::warn!(
+                tracing::debug!(
                     error,
                     shard = self.shard.id.0,
-                    first_day,
-                    days,
-                    "cannot read the archive; answering with the kept samples of these days"
+                    "answering with kept samples instead of the archive's"
                 );
             }
         }

@@ -172,7 +172,7 @@ fn drop_of_shard(
         classes.ladders(&segment.ordinals).iter().map(of).collect()
     };
     let (mut removed, mut thinned): (Vec<SegmentKey>, Vec<Arc<Segment>>) = (Vec::new(), Vec::new());
-    let (mut waiting, mut divided) = (0, Vec::new());
+    let (mut waiting, mut divided) = (Vec::new(), Vec::new());
     let longest = retention.longest_span();
     for segment in segments.iter().filter(|segment| segment.end() <= times.1) {
         let scope = Scope::of(longest, segment);
@@ -182,13 +182,13 @@ fn drop_of_shard(
         let is_old = |cutoff: i64| segment.end() <= cutoff;
         let count = cutoffs.iter().filter(|cutoffs| is_old(cutoffs.samples)).count();
         if count > 0 && !segment.is_thinned && !is_alone && released::must_wait(store, segment, now_ms) {
-            waiting += 1;
+            waiting.push(segment.key.window.start());
         } else if cutoffs.iter().all(|cutoffs| is_old(cutoffs.everything)) {
             removed.push(segment.key);
         } else if segment.is_thinned || count == 0 {
             // It stays as it is.
         } else if count < cutoffs.len() {
-            waiting += 1;
+            waiting.push(segment.key.window.start());
             if segment.span == longest {
                 divided.push((shard.id, scope));
             }
@@ -198,17 +198,21 @@ fn drop_of_shard(
             removed.push(segment.key);
             thinned.push(Arc::new(Segment { is_thinned: true, samples: 0, ..Segment::clone(segment) }));
         } else {
-            waiting += 1;
+            waiting.push(segment.key.window.start());
         }
     }
     store.divided.lock().extend(divided);
     let is_old = |kept: &&KeptSegment| {
         let is_old = |ladder: &Ladder| kept.segment.end() <= retention.cutoffs(ladder, now_ms).of(kept.kind);
-        kept.segment.end() <= times.1
+        // A day that waits needs its kept samples: without them it would be merged again and again, and never be archived.
+        let span = kept.segment.key.window.start()..kept.segment.end();
+        span.end <= times.1
+            && !waiting.iter().any(|start| span.contains(start))
             && !kept.segment.ordinals.is_empty()
             && classes.ladders(&kept.segment.ordinals).iter().all(is_old)
     };
     let old: Vec<KeptSegment> = kept.iter().filter(is_old).cloned().collect();
+    let waiting = i64::try_from(waiting.len()).unwrap_or(i64::MAX);
     if removed.is_empty() && old.is_empty() {
         return Ok((None, waiting));
     }

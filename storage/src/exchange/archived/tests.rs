@@ -414,3 +414,17 @@ fn days_go_early_only_if_no_sample_is_lost_by_it() {
     let leave_alone = |engine: &Engine| crate::segments::merge::leave_alone(engine.store(), SHARD, DAY);
     assert_eq!(released(None, &leave_alone), [true, false], "no archive will take the second day");
 }
+
+#[test]
+fn a_day_that_waits_for_longer_than_its_kept_samples_are_kept_is_still_archived() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (engine, shelf) = (open(dir.path()), Arc::new(Shelf::default()));
+    engine.use_archive(Arc::clone(&shelf) as _);
+    append(&engine, 0..1440);
+    engine.flush().expect("flushed");
+    engine.maintain(TimestampMs(70 * DAY)).expect("merged");
+    assert!(engine.is_merged(SHARD, TimestampMs(0)));
+    shelf.put(&engine, 0);
+    engine.maintain(TimestampMs(70 * DAY)).expect("expired");
+    assert!(engine.is_thinned(SHARD, TimestampMs(0)));
+}
