@@ -2,6 +2,9 @@
 
 use saturn_model::{InvalidLabels, Labels, METRIC_NAME};
 
+/// No tenant may have more on a series.
+const LABELS_MAX: usize = 1000;
+
 /// One sample.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
@@ -21,21 +24,40 @@ impl Line {
     /// # Errors
     /// What is wrong with it.
     pub fn parse(line: &str) -> Result<Self, &'static str> {
+        Self::parse_with_exemplar(line).map(|(line, _)| line)
+    }
+
+    /// The same, with the exemplar that may follow, if that makes sense. It has no name.
+    pub(crate) fn parse_with_exemplar(line: &str) -> Result<(Self, Option<Self>), &'static str> {
+        let (line, rest) = Self::parse_up_to_comment(line)?;
+        if line.name.is_empty() {
+            return Err("it names no metric");
+        }
+        Ok((line, Self::parse_up_to_comment(rest.trim_start()).ok().map(|(exemplar, _)| exemplar)))
+    }
+
+    fn parse_up_to_comment(line: &str) -> Result<(Self, &str), &'static str> {
         let name_end = line.find(['{', ' ', '\t']).ok_or("it has no value")?;
         let (name, rest) = line.split_at(name_end);
+        if !name.is_empty() && !is_plain(name, ':') {
+            return Err("its name is invalid");
+        }
         let (mut name, mut labels) = (name.to_owned(), Vec::new());
-        let rest = match rest.strip_prefix('{') {
+        let rest = match rest.trim_start().strip_prefix('{') {
             Some(rest) => parse_labels(rest, &mut name, &mut labels)?,
             None => rest,
         };
-        if name.is_empty() {
-            return Err("it names no metric");
-        }
-        // An exemplar may follow.
-        let mut words = rest.split_whitespace().take_while(|word| !word.starts_with('#'));
+        let (numbers, comment) = rest.split_once('#').unwrap_or((rest, ""));
+        let mut words = numbers.split_whitespace();
         let value = words.next().ok_or("it has no value")?.parse().map_err(|_| "its value is no number")?;
-        let time = words.next().map(|time| time.parse().map_err(|_| "its time is no number")).transpose()?;
-        Ok(Self { name, labels, value, time })
+        let time = |time: &str| {
+            time.parse().ok().filter(|time: &f64| time.is_finite()).ok_or("its time is no number")
+        };
+        let time = words.next().map(time).transpose()?;
+        if words.next().is_some() {
+            return Err("something follows its time");
+        }
+        Ok((Self { name, labels, value, time }, comment))
     }
 
     /// The series of this line, with `extra` labels that win over its own.
@@ -49,6 +71,12 @@ impl Line {
     }
 }
 
+/// Whether a name needs no quotes. Besides letters, digits and `_`, it may have `allowed`.
+pub(crate) fn is_plain(name: &str, allowed: char) -> bool {
+    name.starts_with(|first: char| !first.is_ascii_digit())
+        && name.chars().all(|next| next.is_ascii_alphanumeric() || next == '_' || next == allowed)
+}
+
 /// Reads the pairs up to the closing brace, and gives what follows it. A text alone is the metric's name.
 fn parse_labels<'a>(
     mut text: &'a str,
@@ -56,7 +84,7 @@ fn parse_labels<'a>(
     labels: &mut Vec<(String, String)>,
 ) -> Result<&'a str, &'static str> {
     loop {
-        text = text.trim_start_matches([',', ' ']);
+        text = text.trim_start_matches([',', ' ', '\t']);
         if let Some(rest) = text.strip_prefix('}') {
             return Ok(rest);
         }
@@ -64,6 +92,9 @@ fn parse_labels<'a>(
             Some(quoted) => parse_text(quoted)?,
             None => {
                 let (name, rest) = text.split_at(text.find('=').ok_or("a label has no value")?);
+                if !is_plain(name.trim_end(), '_') {
+                    return Err("the name of a label is invalid");
+                }
                 (name.trim_end().to_owned(), rest)
             }
         };
@@ -73,20 +104,24 @@ fn parse_labels<'a>(
         };
         let quoted = rest.trim_start().strip_prefix('"').ok_or("the value of a label is not in quotes")?;
         let (value, rest) = parse_text(quoted)?;
+        if labels.len() == LABELS_MAX {
+            return Err("it has too many labels");
+        }
         labels.push((name, value));
         text = rest;
     }
 }
 
 /// The text up to the closing quote, and what follows it.
-fn parse_text(text: &str) -> Result<(String, &str), &'static str> {
+pub(crate) fn parse_text(text: &str) -> Result<(String, &str), &'static str> {
     let (mut value, mut chars) = (String::new(), text.char_indices());
     loop {
         match chars.next().ok_or("a quote is not closed")? {
             (end, '"') => return Ok((value, &text[end + 1..])),
             (_, '\\') => match chars.next().ok_or("a quote is not closed")?.1 {
                 'n' => value.push('\n'),
-                other => value.push(other),
+                other @ ('\\' | '"') => value.push(other),
+                other => value.extend(['\\', other]),
             },
             (_, other) => value.push(other),
         }
@@ -95,18 +130,13 @@ fn parse_text(text: &str) -> Result<(String, &str), &'static str> {
 
 /// Appends a sample as a line of OpenMetrics.
 pub fn put_line(text: &mut String, labels: &Labels, value: f64, timestamp_ms: i64) {
-    let is_plain = |name: &str| {
-        let mut chars = name.chars();
-        chars.next().is_some_and(|first| first.is_ascii_alphabetic() || first == '_')
-            && chars.all(|next| next.is_ascii_alphanumeric() || next == '_')
-    };
     let quoted =
         |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
     let metric = labels.metric_name();
-    let has_plain_name = !metric.is_empty() && is_plain(&metric.replace(':', "_"));
+    let has_plain_name = is_plain(metric, ':');
     let own_name = Some(quoted(metric)).filter(|_| !has_plain_name && !metric.is_empty());
     let pairs = labels.iter().filter(|(name, _)| *name != METRIC_NAME).map(|(name, value)| {
-        let name = if is_plain(name) { name.to_owned() } else { quoted(name) };
+        let name = if is_plain(name, '_') { name.to_owned() } else { quoted(name) };
         format!("{name}={}", quoted(value))
     });
     let pairs: Vec<String> = own_name.into_iter().chain(pairs).collect();

@@ -33,10 +33,12 @@ impl<'a> Fields<'a> {
         WireError::Malformed { what, at: self.base + self.at }
     }
 
+    #[inline]
     pub(crate) fn varint(&mut self, what: &'static str) -> Result<u64, WireError> {
         take_varint(self.bytes, &mut self.at).ok_or_else(|| self.malformed(what))
     }
 
+    #[inline]
     pub(crate) fn take(&mut self, len: usize, what: &'static str) -> Result<&'a [u8], WireError> {
         let end = self.at.checked_add(len).filter(|end| *end <= self.bytes.len());
         let end = end.ok_or_else(|| self.malformed(what))?;
@@ -45,6 +47,7 @@ impl<'a> Fields<'a> {
         Ok(taken)
     }
 
+    #[inline(always)]
     pub(crate) fn next(&mut self) -> Result<Option<Field<'a>>, WireError> {
         if self.at == self.bytes.len() {
             return Ok(None);

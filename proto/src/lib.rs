@@ -3,6 +3,7 @@
 //! * [`remote_write`]: Prometheus remote-write 1.0, walked in place without copying labels; [`remote_write2`]: 2.0,
 //!   written out as 1.0.
 //! * [`remote_read`]: its counterpart, sampled and streamed.
+//! * [`senders`]: all other protocols in which samples come; [`relabel`]: Prometheus's rules that change their labels.
 //! * [`blocks`]: the files of Prometheus's storage, for imports.
 //! * [`histogram`]: the message of a native histogram in both; [`notes`]: those of exemplars and metadata.
 //! * [`snappy`]: block decompression that checks the claimed size before allocating.
@@ -22,10 +23,12 @@ pub mod histogram;
 pub mod histogram_chunks;
 pub mod notes;
 pub mod operator;
+pub mod relabel;
 pub mod remote_read;
 pub mod remote_write;
 pub mod remote_write2;
 pub mod report;
+pub mod senders;
 pub mod snappy;
 pub mod varint;
 

@@ -1,7 +1,7 @@
 //! Prometheus remote-write 2.0 (`io.prometheus.write.v2.Request`), walked in place.
 //!
 //! A request stores each text once, as a symbol, and series refer to symbols by number. As in
-//! [`remote_write`](crate::remote_write), nothing is copied. Start timestamps are not read.
+//! [`remote_write`](crate::remote_write), nothing is copied. Only `senders/remote_write.rs` reads start timestamps.
 //!
 //! Source: `prompb/io/prometheus/write/v2/types.proto` of Prometheus.
 

@@ -1,0 +1,219 @@
+//! Prometheus's relabel rules: how they are written, checked and applied.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use md5::{Digest as _, Md5};
+use regex::Regex;
+use saturn_model::compile_anchored_regex;
+use serde::Deserialize;
+
+use crate::exposition::is_plain;
+
+/// A rule can double a value or the number of labels. Beyond these, which no tenant may have, no further rule is applied.
+const TEXT_BYTES_MAX: usize = 1 << 16;
+const LABELS_MAX: usize = 1000;
+
+/// Labels while rules change them.
+pub type LabelMap<'a> = BTreeMap<Cow<'a, str>, Cow<'a, str>>;
+
+/// One rule that makes sense.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "Written")]
+pub struct Rule {
+    action: Action,
+    regex: Regex,
+    written: Written,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    Replace,
+    Keep,
+    Drop,
+    KeepEqual,
+    DropEqual,
+    HashMod,
+    LabelMap,
+    LabelDrop,
+    LabelKeep,
+    Lowercase,
+    Uppercase,
+}
+
+#[derive(Debug, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Written {
+    source_labels: Vec<String>,
+    separator: String,
+    regex: String,
+    modulus: u64,
+    target_label: String,
+    replacement: String,
+    action: String,
+    name_validation_scheme: Scheme,
+}
+
+/// Which names labels may have.
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Scheme {
+    Utf8,
+    Legacy,
+}
+
+impl Default for Written {
+    fn default() -> Self {
+        Self {
+            source_labels: Vec::new(),
+            separator: ";".into(),
+            regex: "(.*)".into(),
+            modulus: 0,
+            target_label: String::new(),
+            replacement: "$1".into(),
+            action: "replace".into(),
+            name_validation_scheme: Scheme::Utf8,
+        }
+    }
+}
+
+impl Written {
+    fn is_name(&self, name: &str) -> bool {
+        !name.is_empty() && (self.name_validation_scheme == Scheme::Utf8 || is_plain(name, '_'))
+    }
+
+    /// What is wrong with it for its action.
+    fn problem(&self, action: Action) -> Option<&'static str> {
+        use Action::*;
+        let default = Self::default();
+        let has_more = self.separator != default.separator
+            || self.modulus != 0
+            || self.replacement != default.replacement;
+        let is_template = |text: &str| self.is_name(&text.replace(['$', '{', '}'], "_"));
+        Some(match action {
+            Replace if !is_template(&self.target_label) => "needs a valid target_label",
+            HashMod | Lowercase | Uppercase | KeepEqual | DropEqual if !self.is_name(&self.target_label) => {
+                "needs a valid target_label"
+            }
+            HashMod if self.modulus == 0 => "needs a modulus",
+            LabelMap if !is_template(&self.replacement) => "needs a label's name as its replacement",
+            Lowercase | Uppercase if self.replacement != default.replacement => "takes no replacement",
+            KeepEqual | DropEqual if has_more || self.regex != default.regex => {
+                "takes only source_labels and target_label"
+            }
+            LabelDrop | LabelKeep
+                if has_more || !self.source_labels.is_empty() || !self.target_label.is_empty() =>
+            {
+                "takes only regex"
+            }
+            _ => return None,
+        })
+    }
+}
+
+impl TryFrom<Written> for Rule {
+    type Error = String;
+
+    fn try_from(written: Written) -> Result<Self, String> {
+        let name = written.action.to_ascii_lowercase();
+        let action = match name.as_str() {
+            "replace" => Action::Replace,
+            "keep" => Action::Keep,
+            "drop" => Action::Drop,
+            "keepequal" => Action::KeepEqual,
+            "dropequal" => Action::DropEqual,
+            "hashmod" => Action::HashMod,
+            "labelmap" => Action::LabelMap,
+            "labeldrop" => Action::LabelDrop,
+            "labelkeep" => Action::LabelKeep,
+            "lowercase" => Action::Lowercase,
+            "uppercase" => Action::Uppercase,
+            _ => {
+                return Err(format!(
+                    "unknown relabel action {name:?}: expected replace, keep, drop, keepequal, dropequal, hashmod, \
+                labelmap, labeldrop, labelkeep, lowercase or uppercase"
+                ));
+            }
+        };
+        if let Some(problem) = written.problem(action) {
+            return Err(format!("the relabel action {name} {problem}"));
+        }
+        let regex = compile_anchored_regex(&written.regex).map_err(|error| error.to_string())?;
+        Ok(Self { action, regex, written })
+    }
+}
+
+/// Applies rules one after the other. Whether the series stays.
+pub fn relabel(rules: &[Rule], labels: &mut LabelMap<'_>) -> bool {
+    rules.iter().all(|rule| {
+        let is_too_large = labels.len() > LABELS_MAX
+            || labels.iter().any(|(name, value)| name.len().max(value.len()) > TEXT_BYTES_MAX);
+        is_too_large || rule.apply(labels)
+    })
+}
+
+impl Rule {
+    fn apply(&self, labels: &mut LabelMap<'_>) -> bool {
+        let Written { source_labels, separator, modulus, target_label, replacement, .. } = &self.written;
+        let get = |name: &String| labels.get(name.as_str()).map_or("", |value| value);
+        let value: Cow<'_, str> = match &source_labels[..] {
+            [only] => get(only).into(),
+            several => several.iter().map(get).collect::<Vec<_>>().join(separator).into(),
+        };
+        let expand = |found: &regex::Captures<'_>, template: &str| {
+            let mut text = String::new();
+            found.expand(template, &mut text);
+            text
+        };
+        let changes: Vec<(String, String)> = match self.action {
+            Action::Keep => return self.regex.is_match(&value),
+            Action::Drop => return !self.regex.is_match(&value),
+            Action::KeepEqual => return value == get(target_label),
+            Action::DropEqual => return value != get(target_label),
+            Action::LabelDrop | Action::LabelKeep => {
+                labels
+                    .retain(|name, _| self.regex.is_match(name) == matches!(self.action, Action::LabelKeep));
+                return true;
+            }
+            Action::Replace => self
+                .regex
+                .captures(&value)
+                .iter()
+                .map(|found| (expand(found, target_label), expand(found, replacement)))
+                .collect(),
+            Action::LabelMap => {
+                let mapped = labels.iter().filter_map(|(name, value)| {
+                    Some((expand(&self.regex.captures(name)?, replacement), value.to_string()))
+                });
+                mapped.collect()
+            }
+            Action::Lowercase => vec![(target_label.clone(), each_char(&value, char::to_lowercase))],
+            Action::Uppercase => vec![(target_label.clone(), each_char(&value, char::to_uppercase))],
+            Action::HashMod => {
+                let hash = u64::from_be_bytes(
+                    *Md5::digest(value.as_bytes()).last_chunk().expect("an MD5 has 16 bytes"),
+                );
+                vec![(target_label.clone(), (hash % modulus).to_string())]
+            }
+        };
+        // As in Prometheus, `labelmap` may make a name that is none. Such a series is refused later.
+        let is_allowed = |name: &str| matches!(self.action, Action::LabelMap) || self.written.is_name(name);
+        for (name, value) in changes.into_iter().filter(|(name, _)| is_allowed(name)) {
+            if value.is_empty() {
+                labels.remove(name.as_str())
+            } else {
+                labels.insert(name.into(), value.into())
+            };
+        }
+        true
+    }
+}
+
+/// As Go changes case: a character that would become several, such as `ß`, stays.
+fn each_char<I: ExactSizeIterator<Item = char>>(text: &str, change: fn(char) -> I) -> String {
+    text.chars()
+        .map(|old| {
+            Some(change(old)).filter(|new| new.len() == 1).and_then(|mut new| new.next()).unwrap_or(old)
+        })
+        .collect()
+}

@@ -1,0 +1,133 @@
+//! The protocols in which samples come. Each decoder turns bytes into [`Points`], and knows nothing of tenants, shards or HTTP.
+//!
+//! A line or point that makes no sense is left out and named; the rest counts. An error means that the body as a whole is of no use.
+//! `docs/send/` says for each protocol what becomes of names and types.
+
+mod collectd;
+mod datadog;
+mod encoding;
+mod graphite;
+mod influx;
+mod json;
+mod message;
+mod otlp;
+mod points;
+mod remote_write;
+mod settings;
+mod statsd;
+mod tags;
+mod text;
+
+use std::sync::Arc;
+
+pub use encoding::Encoding;
+pub use points::{DecodeError, Kind, Point, Points, Refusals, Value};
+use saturn_model::Memory;
+pub use settings::{HaPairs, Settings, duration};
+pub use statsd::{Dialect, Statsd};
+pub use text::Syntax;
+
+/// What a body is. StatsD is not among these, because it needs a memory: [`Statsd`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Prometheus remote-write 1.0.
+    RemoteWrite,
+    /// Prometheus remote-write 2.0.
+    RemoteWrite2,
+    /// OpenTelemetry, as protobuf.
+    Otlp,
+    /// OpenTelemetry, as JSON.
+    OtlpJson,
+    /// Influx line protocol.
+    Influx {
+        /// Nanoseconds of one unit of its timestamps; `None`: their size tells.
+        precision_ns: Option<i64>,
+        /// The database or bucket that the sender names.
+        database: String,
+    },
+    /// Prometheus's text, with labels that replace its own.
+    Text(Syntax, Vec<(String, String)>),
+    /// The same for a Pushgateway, with the labels of its group.
+    Push(Syntax, Vec<(String, String)>),
+    /// Graphite's plaintext.
+    Graphite,
+    /// The JSON of collectd's `write_http`.
+    Collectd,
+    /// Datadog's series as JSON, version 1 or 2.
+    Datadog,
+    /// Datadog's series as its agent sends them.
+    DatadogProtobuf,
+    /// Saturn's plain JSON.
+    Json,
+    /// A record of prometheus-kafka-adapter.
+    KafkaAdapter,
+}
+
+impl Format {
+    /// Adds what a body says.
+    ///
+    /// # Errors
+    /// If it is malformed as a whole, or becomes too large.
+    pub fn decode(&self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+        match self {
+            Self::RemoteWrite => remote_write::decode(body, points),
+            Self::RemoteWrite2 => remote_write::decode_2(body, points),
+            Self::Otlp => otlp::decode(body, points),
+            Self::OtlpJson => otlp::decode_json(body, points),
+            Self::Influx { precision_ns, database } => {
+                influx::decode(body, (*precision_ns, database), points)
+            }
+            Self::Text(syntax, labels) => text::decode(body, (*syntax, labels), points),
+            Self::Push(syntax, group) => text::decode_push(body, (*syntax, group), points),
+            Self::Graphite => graphite::decode(body, points),
+            Self::Collectd => collectd::decode(body, points),
+            Self::Datadog => datadog::decode(body, points),
+            Self::DatadogProtobuf => datadog::decode_protobuf(body, points),
+            Self::Json => json::decode(body, points),
+            Self::KafkaAdapter => json::decode_adapter(body, points),
+        }
+    }
+}
+
+/// Gives any bytes to every decoder, for tests and for libFuzzer (`make fuzz`).
+///
+/// # Panics
+/// If a decoder does, or makes labels that are not canonical.
+pub fn fuzz(body: &[u8]) {
+    const BYTES_MAX: usize = 1 << 20;
+    let memory = Memory::unlimited();
+    let mut settings = Settings::default();
+    if body.len() % 2 == 1 {
+        settings.otlp.promote_all_resource_attributes = true;
+        settings.otlp.promote_scope_metadata = true;
+        settings.otlp.convert_histograms_to_nhcb = true;
+        settings.otlp.translation_strategy = settings::Translation::NoUTF8EscapingWithSuffixes;
+    }
+    let mut points = Points::new(Arc::new(settings), 1, (BYTES_MAX, memory.take_nothing()));
+    for encoding in [Encoding::Gzip, Encoding::Deflate, Encoding::Zstd, Encoding::Snappy] {
+        let _ = encoding.unpack(body, BYTES_MAX, &memory.take_nothing());
+    }
+    for format in [
+        Format::RemoteWrite,
+        Format::RemoteWrite2,
+        Format::Otlp,
+        Format::OtlpJson,
+        Format::Influx { precision_ns: None, database: String::new() },
+        Format::Text(Syntax::OpenMetrics, Vec::new()),
+        Format::Push(Syntax::Classic, Vec::new()),
+        Format::Push(Syntax::Protobuf, Vec::new()),
+        Format::Graphite,
+        Format::Collectd,
+        Format::Datadog,
+        Format::DatadogProtobuf,
+        Format::Json,
+        Format::KafkaAdapter,
+    ] {
+        let _ = format.decode(body, &mut points);
+    }
+    let mut statsd = Statsd::new(Dialect::Statsd);
+    let _ = statsd.decode(body, &mut points).and_then(|()| statsd.flush(&mut points));
+    for (labels, _) in points.iter() {
+        assert!(saturn_model::Labels::from_encoded(labels).is_ok(), "invalid labels {labels:?}");
+    }
+}

@@ -1,0 +1,56 @@
+//! The JSON of collectd's `write_http`. Series have the names that collectd's own Prometheus page gives them.
+
+use saturn_model::MetricType;
+use serde::Deserialize;
+
+use super::json::each_item;
+use super::points::{DecodeError, Point, Points, ms_of_seconds};
+use super::tags::{Rank, Tags};
+
+#[derive(Deserialize)]
+struct ValueList {
+    values: Vec<Option<f64>>,
+    dstypes: Vec<String>,
+    dsnames: Vec<String>,
+    time: Option<f64>,
+    host: String,
+    plugin: String,
+    #[serde(default)]
+    plugin_instance: String,
+    r#type: String,
+    #[serde(default)]
+    type_instance: String,
+}
+
+pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+    let mut tags = Tags::default();
+    each_item(("list", serde_json::from_slice(body)?), points, |list: ValueList, points| {
+        if list.dstypes.len() != list.values.len() || list.dsnames.len() != list.values.len() {
+            return Err("values, dstypes and dsnames differ in length".into());
+        }
+        tags.truncate(0);
+        tags.push(Rank::Fixed, "instance", &list.host);
+        let instances =
+            [&list.plugin_instance, &list.type_instance].into_iter().filter(|instance| !instance.is_empty());
+        for (key, instance) in [&list.plugin, "type"].into_iter().zip(instances) {
+            tags.push_tag(&points.settings, key, instance);
+        }
+        let (shared, time_ms) = (tags.len(), list.time.map_or(points.now_ms, ms_of_seconds));
+        for ((value, kind), source) in list.values.iter().zip(&list.dstypes).zip(&list.dsnames) {
+            let Some(value) = value else {
+                points.refusals.ignored += 1;
+                continue;
+            };
+            let is_counter = kind == "derive" || kind == "counter";
+            let mut parts = vec!["collectd", &list.plugin];
+            parts.extend((list.r#type != list.plugin).then_some(list.r#type.as_str()));
+            parts.extend((source != "value").then_some(source.as_str()));
+            parts.extend(is_counter.then_some("total"));
+            tags.truncate(shared);
+            let name = tags.push_name(&points.settings, &parts.join("_"));
+            points.describe(&name)?.kind = if is_counter { MetricType::Counter } else { MetricType::Gauge };
+            points.push(&mut tags, Point::float(time_ms, *value))?;
+        }
+        Ok(())
+    })
+}

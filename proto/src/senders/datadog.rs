@@ -1,0 +1,146 @@
+//! Datadog's series: version 1 and 2 as JSON, and version 2 as the protobuf of its agent.
+
+use prost::Message;
+use saturn_model::MetricType;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::json::{ITEM_BYTES_MAX, each_item};
+use super::message::Item;
+use super::points::{DecodeError, Kind, Point, Points, Skip, ms_of_seconds};
+use super::settings::Deltas;
+use super::tags::Tags;
+
+/// The type of a delta. JSON and protobuf number the other types differently, and those are stored alike.
+const COUNT: i32 = 1;
+
+#[derive(Deserialize)]
+struct Body<'a> {
+    #[serde(borrow)]
+    series: &'a RawValue,
+}
+
+/// Of both versions. Clients write `null` for what they do not have.
+#[derive(Default, Deserialize)]
+struct Series {
+    metric: String,
+    points: Vec<Sample>,
+    #[serde(default)]
+    r#type: serde_json::Value,
+    tags: Option<Vec<String>>,
+    host: Option<String>,
+    device: Option<String>,
+    resources: Option<Vec<Resource>>,
+    source_type_name: Option<String>,
+}
+
+/// A pair in version 1, an object in version 2.
+#[derive(Deserialize)]
+struct Sample {
+    timestamp: Option<f64>,
+    value: Option<f64>,
+}
+
+#[derive(Deserialize, Message)]
+#[serde(default)]
+struct Resource {
+    #[prost(string, tag = "1")]
+    r#type: String,
+    #[prost(string, tag = "2")]
+    name: String,
+}
+
+#[derive(Message)]
+struct PbSeries {
+    #[prost(message, repeated, tag = "1")]
+    resources: Vec<Resource>,
+    #[prost(string, tag = "2")]
+    metric: String,
+    #[prost(string, repeated, tag = "3")]
+    tags: Vec<String>,
+    /// Its fields are those of remote-write, in seconds.
+    #[prost(message, repeated, tag = "4")]
+    points: Vec<crate::remote_read::PbSample>,
+    #[prost(int32, tag = "5")]
+    r#type: i32,
+    #[prost(string, optional, tag = "7")]
+    source_type_name: Option<String>,
+}
+
+pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+    let body: Body<'_> = serde_json::from_slice(body)?;
+    let mut tags = Tags::default();
+    each_item(("series", body.series), points, |series: Series, points| series.store(&mut tags, points))
+}
+
+pub(super) fn decode_protobuf(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+    let (mut count, mut tags) = (0, Tags::default());
+    Item::Bytes(body, 0).each(1, |series| {
+        count += 1;
+        let outcome = Series::of_protobuf(series.bytes()).and_then(|series| series.store(&mut tags, points));
+        points.settle(outcome, || format!("series[{}]", count - 1))
+    })
+}
+
+impl Series {
+    fn of_protobuf(bytes: &[u8]) -> Result<Self, Skip> {
+        if bytes.len() > ITEM_BYTES_MAX {
+            return Err("it has more than 1 MiB".into());
+        }
+        let PbSeries { resources, metric, tags, points, r#type, source_type_name } =
+            PbSeries::decode(bytes).map_err(Skip::because)?;
+        let points = points
+            .iter()
+            .map(|point| Sample { timestamp: Some(point.timestamp as f64), value: Some(point.value) })
+            .collect();
+        Ok(Self {
+            metric,
+            points,
+            r#type: r#type.into(),
+            tags: Some(tags),
+            resources: Some(resources),
+            source_type_name,
+            ..Self::default()
+        })
+    }
+
+    fn store(self, tags: &mut Tags, points: &mut Points) -> Result<(), Skip> {
+        let settings = &points.settings;
+        tags.truncate(0);
+        let is_count = self.r#type == COUNT || self.r#type == "count";
+        let (kind, described) = match settings.deltas {
+            _ if self.metric.is_empty() => return Err("its name is empty".into()),
+            Deltas::Refuse if is_count => {
+                return Err("counts are deltas, and the tenant's ingest settings say deltas: refuse".into());
+            }
+            Deltas::Accumulate if is_count => (Kind::Delta(0), MetricType::Counter),
+            _ => (Kind::Plain, MetricType::Gauge),
+        };
+        let name = tags.push_name(settings, &self.metric);
+        let fields =
+            [("host", &self.host), ("device", &self.device), ("source_type_name", &self.source_type_name)];
+        let fields = fields.into_iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
+        let resources =
+            self.resources.iter().flatten().map(|resource| (resource.r#type.as_str(), &resource.name));
+        let mut has_host = false;
+        for (key, value) in fields.chain(resources) {
+            has_host |= key == "host" && !value.is_empty();
+            tags.push_tag(settings, key, value);
+        }
+        for tag in self.tags.iter().flatten() {
+            match tag.strip_prefix("host:").filter(|_| has_host) {
+                Some(host) => tags.push_tag(settings, "exported_host", host),
+                None => tags.push_datadog_tag(settings, tag),
+            }
+        }
+        points.describe(&name)?.kind = described;
+        for Sample { timestamp, value } in self.points {
+            let time_ms = timestamp.filter(|seconds| *seconds > 0.0).map_or(points.now_ms, ms_of_seconds);
+            match value {
+                Some(value) => points.push(tags, Point { kind, ..Point::float(time_ms, value) })?,
+                None => points.refusals.ignored += 1,
+            }
+        }
+        Ok(())
+    }
+}

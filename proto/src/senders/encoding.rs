@@ -1,0 +1,74 @@
+//! Compressed bodies. The size that one announces is not trusted: reading ends at the limit.
+
+use std::io::Read;
+
+use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
+use saturn_model::TakenMemory;
+
+use super::points::DecodeError;
+use crate::{WireError, snappy};
+
+/// Bytes that are unpacked between two looks at the limit and the memory.
+const STEP: u64 = 256 << 10;
+/// A zstd frame may refer back by 2^25 bytes, which its decoder must hold.
+const ZSTD_WINDOW_LOG_MAX: u32 = 25;
+
+/// How a body is compressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// Not at all.
+    Identity,
+    /// gzip.
+    Gzip,
+    /// zlib.
+    Deflate,
+    /// Zstandard.
+    Zstd,
+    /// Snappy's block format.
+    Snappy,
+}
+
+impl Encoding {
+    /// By its name in HTTP and gRPC.
+    pub fn named(name: &str) -> Option<Self> {
+        Some(match name.to_ascii_lowercase().as_str() {
+            "" | "identity" => Self::Identity,
+            "gzip" => Self::Gzip,
+            "deflate" => Self::Deflate,
+            "zstd" | "zstd1" => Self::Zstd,
+            "snappy" => Self::Snappy,
+            _ => return None,
+        })
+    }
+
+    /// The body as it was before. `memory` grows with it.
+    ///
+    /// # Errors
+    /// If it is damaged or has more than `bytes_max`, or if there is no memory.
+    pub fn unpack(self, body: &[u8], bytes_max: usize, memory: &TakenMemory) -> Result<Vec<u8>, DecodeError> {
+        let damaged =
+            |error| WireError::Invalid(format!("the body is not valid {self:?}: {error}").to_lowercase());
+        let mut reader: Box<dyn Read + '_> = match self {
+            Self::Snappy => {
+                memory.grow(snappy::claimed_len(body, bytes_max)?)?;
+                return Ok(snappy::decompress(body, bytes_max)?);
+            }
+            Self::Identity => Box::new(body),
+            Self::Gzip => Box::new(MultiGzDecoder::new(body)),
+            Self::Deflate => Box::new(ZlibDecoder::new(body)),
+            Self::Zstd => {
+                let mut decoder = zstd::Decoder::with_buffer(body).map_err(damaged)?;
+                decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(damaged)?;
+                Box::new(decoder)
+            }
+        };
+        let mut bytes = Vec::with_capacity(body.len());
+        while bytes.len() <= bytes_max {
+            match reader.by_ref().take(STEP).read_to_end(&mut bytes).map_err(damaged)? {
+                0 => return Ok(bytes),
+                more => memory.grow(more)?,
+            }
+        }
+        Err(WireError::TooLarge { what: "decompressed body", bytes: bytes.len(), bytes_max }.into())
+    }
+}

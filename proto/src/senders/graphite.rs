@@ -1,0 +1,34 @@
+//! Graphite's plaintext: `path[;tag=value...] value [seconds]`.
+
+use super::points::{DecodeError, Point, Points, ms_of_seconds};
+use super::tags::Tags;
+
+pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+    let mut tags = Tags::default();
+    points.each_line(body, |line, points| {
+        let mut words = line.split_ascii_whitespace();
+        let [path, value, time, None] = std::array::from_fn(|_| words.next()) else {
+            return Err("more than three parts".into());
+        };
+        let mut parts = path.unwrap_or_default().split(';');
+        let name = parts.next().filter(|name| !name.is_empty()).ok_or("no name")?;
+        let value: f64 = value.ok_or("no value")?.parse().map_err(|_| "invalid number")?;
+        let seconds = time
+            .map_or(Ok(0.0), str::parse)
+            .ok()
+            .filter(|time: &f64| time.is_finite())
+            .ok_or("invalid timestamp")?;
+        // collectd begins each counter so.
+        if value.is_nan() {
+            points.refusals.ignored += 1;
+            return Ok(());
+        }
+        tags.truncate(0);
+        tags.push_name(&points.settings, name);
+        for (key, value) in parts.filter_map(|tag| tag.split_once('=')) {
+            tags.push_tag(&points.settings, key, value);
+        }
+        let time_ms = if seconds > 0.0 { ms_of_seconds(seconds) } else { points.now_ms };
+        points.push(&mut tags, Point::float(time_ms, value))
+    })
+}

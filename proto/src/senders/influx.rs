@@ -1,0 +1,193 @@
+//! Influx line protocol: `measurement[,tag=value...] field=value[,field=value...] [timestamp]`. It takes and refuses what InfluxDB does.
+
+use std::borrow::Cow;
+
+use super::points::{DecodeError, Point, Points, Skip, ms_by_size, unparsed, utf8};
+use super::tags::{Rank, Tags};
+
+/// Tags of a line, and fields.
+const PARTS_MAX: usize = 10_000;
+/// InfluxDB's limit. A quote that is not closed takes no more than this with it.
+const STRING_BYTES_MAX: usize = 64 << 10;
+
+/// One line. A field without a number is a string.
+#[derive(Default)]
+struct Line<'a> {
+    measurement: Cow<'a, str>,
+    tags: Vec<(Cow<'a, str>, Cow<'a, str>)>,
+    fields: Vec<(Cow<'a, str>, Option<f64>)>,
+    time: Option<i64>,
+}
+
+/// What is left of a body. It is not cut into lines first, because strings may have line breaks.
+struct Rest<'a>(&'a [u8]);
+
+pub(super) fn decode(
+    mut body: &[u8],
+    (precision_ns, database): (Option<i64>, &str),
+    points: &mut Points,
+) -> Result<(), DecodeError> {
+    let (mut line, mut tags) = (Line::default(), Tags::default());
+    tags.push(Rank::Inherited, &points.settings.influx.db_label, database);
+    let shared = tags.len();
+    loop {
+        body = body.trim_ascii_start();
+        let first_line = || body.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        match body.first() {
+            None => return Ok(()),
+            Some(b'#') => body = &body[first_line().len()..],
+            Some(_) => {
+                let mut rest = Rest(body);
+                tags.truncate(shared);
+                let outcome = rest.line(&mut line).and_then(|()| line.store(precision_ns, &mut tags, points));
+                let next = if outcome.is_ok() { rest.0 } else { &body[first_line().len()..] };
+                points.settle(outcome, || unparsed(first_line()))?;
+                body = next;
+            }
+        }
+    }
+}
+
+impl Line<'_> {
+    fn store(&mut self, precision_ns: Option<i64>, tags: &mut Tags, points: &mut Points) -> Result<(), Skip> {
+        let time_ms = match (self.time, precision_ns) {
+            (None, _) => points.now_ms,
+            (Some(time), None) => ms_by_size(time),
+            (Some(time), Some(unit)) => {
+                time.checked_mul(unit).ok_or("time outside range: check the precision")?.div_euclid(1_000_000)
+            }
+        };
+        self.tags.sort_unstable();
+        if self.tags.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+            return Err("duplicate tags".into());
+        }
+        self.tags.iter().for_each(|(key, value)| tags.push_tag(&points.settings, key, value));
+        let shared = tags.len();
+        // Of a field that comes twice, the last one counts.
+        self.fields.sort_by(|a, b| a.0.cmp(&b.0));
+        for (field, value) in self.fields.chunk_by(|a, b| a.0 == b.0).filter_map(<[_]>::last) {
+            let Some(value) = value else {
+                points.refusals.ignored += 1;
+                continue;
+            };
+            tags.truncate(shared);
+            match &**field {
+                "value" => tags.push_name(&points.settings, &self.measurement),
+                field => tags.push_name(&points.settings, &[&self.measurement, field].join("_")),
+            };
+            points.push(tags, Point::float(time_ms, *value))?;
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Rest<'a> {
+    fn skip(&mut self, byte: u8) -> bool {
+        self.0.strip_prefix(&[byte]).map(|rest| self.0 = rest).is_some()
+    }
+
+    /// Skips blanks, and says whether the line ends there.
+    fn is_at_end(&mut self) -> bool {
+        while self.skip(b' ') || self.skip(b'\r') {}
+        matches!(self.0.first(), None | Some(b'\n'))
+    }
+
+    /// The text up to a comma, a blank or `end`, without its escapes. `missing` is the error if it is empty.
+    fn word(&mut self, end: u8, missing: &str) -> Result<Cow<'a, str>, Skip> {
+        let (mut len, mut is_escaped) = (0, false);
+        loop {
+            match self.0[len..] {
+                [b'\\', b',' | b' ' | b'=', ..] => (len, is_escaped) = (len + 2, true),
+                [] | [b',' | b' ' | b'\n' | b'\r', ..] => break,
+                [next, ..] if next == end => break,
+                _ => len += 1,
+            }
+        }
+        let word = utf8(&self.0[..len])?;
+        self.0 = &self.0[len..];
+        match word {
+            "" => Err(missing.into()),
+            _ if is_escaped => Ok(word.replace("\\,", ",").replace("\\ ", " ").replace("\\=", "=").into()),
+            _ => Ok(word.into()),
+        }
+    }
+
+    /// Goes behind the closing quote.
+    fn string(&mut self) -> Result<(), Skip> {
+        let mut len = 0;
+        loop {
+            match self.0.get(len).filter(|_| len <= STRING_BYTES_MAX).ok_or("unbalanced quotes")? {
+                b'\\' => len += 2,
+                b'"' => break,
+                _ => len += 1,
+            }
+        }
+        self.0 = &self.0[len + 1..];
+        if matches!(self.0.first(), None | Some(b',' | b' ' | b'\n' | b'\r')) {
+            Ok(())
+        } else {
+            Err("unbalanced quotes".into())
+        }
+    }
+
+    fn line(&mut self, line: &mut Line<'a>) -> Result<(), Skip> {
+        line.tags.clear();
+        line.fields.clear();
+        line.measurement = self.word(b',', "missing measurement")?;
+        while self.skip(b',') {
+            if line.tags.len() == PARTS_MAX {
+                return Err("too many tags".into());
+            }
+            let key = self.word(b'=', "missing tag key")?;
+            self.skip(b'=');
+            line.tags.push((key, self.word(b',', "missing tag value")?));
+        }
+        if self.is_at_end() {
+            return Err("missing fields".into());
+        }
+        while line.fields.is_empty() || self.skip(b',') {
+            if line.fields.len() == PARTS_MAX {
+                return Err("too many fields".into());
+            }
+            let key = self.word(b'=', "missing field key")?;
+            self.skip(b'=');
+            let value = if self.skip(b'"') {
+                self.string().map(|()| None)?
+            } else {
+                Some(number(&self.word(b',', "missing field value")?)?)
+            };
+            line.fields.push((key, value));
+        }
+        line.time = None;
+        if !self.is_at_end() {
+            line.time = Some(self.word(b',', "bad timestamp")?.parse().map_err(|_| "bad timestamp")?);
+        }
+        if self.is_at_end() { Ok(()) } else { Err("something follows the timestamp".into()) }
+    }
+}
+
+fn number(text: &str) -> Result<f64, &'static str> {
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    let is_whole = |suffix| {
+        digits.strip_suffix(suffix).is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))
+    };
+    let whole = || &text[..text.len() - 1];
+    match text {
+        "t" | "T" | "true" | "True" | "TRUE" => Ok(1.0),
+        "f" | "F" | "false" | "False" | "FALSE" => Ok(0.0),
+        _ if !digits.starts_with(|first: char| first.is_ascii_digit() || first == '.') => {
+            Err("invalid number")
+        }
+        _ if is_whole('i') => {
+            whole().parse().map(|value: i64| value as f64).map_err(|_| "integer out of range")
+        }
+        _ if is_whole('u') => {
+            whole().parse().map(|value: u64| value as f64).map_err(|_| "integer out of range")
+        }
+        _ => match text.parse::<f64>() {
+            Ok(value) if value.is_finite() => Ok(value),
+            Ok(_) => Err("number out of range"),
+            Err(_) => Err("invalid number"),
+        },
+    }
+}

@@ -1,0 +1,124 @@
+//! Plain JSON for home-grown agents, the records of prometheus-kafka-adapter, and what all decoders of JSON share.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde::de::{self, Deserializer as _, SeqAccess, Visitor};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::points::{DecodeError, Point, Points, Skip, ms_by_size, ms_of_seconds};
+use super::tags::{Rank, Tags};
+
+/// One item of a list. In memory it can take many times as much.
+pub(super) const ITEM_BYTES_MAX: usize = 1 << 20;
+
+/// Decodes the items of the list `name` one by one, so that a bad one costs only itself.
+pub(super) fn each_item<'a, T: Deserialize<'a>>(
+    (name, list): (&str, &'a RawValue),
+    points: &mut Points,
+    mut decode: impl FnMut(T, &mut Points) -> Result<(), Skip>,
+) -> Result<(), DecodeError> {
+    let (mut at, mut settled) = (0, Ok(()));
+    let items = Items(|item: &'a RawValue| {
+        let outcome = parse(item.get().as_bytes()).and_then(|item| decode(item, points));
+        settled = points.settle(outcome, || format!("{name}[{at}]"));
+        at += 1;
+        settled.is_ok()
+    });
+    let read = serde_json::Deserializer::from_str(list.get()).deserialize_seq(items);
+    settled.and(read.map_err(DecodeError::from))
+}
+
+fn parse<'a, T: Deserialize<'a>>(item: &'a [u8]) -> Result<T, Skip> {
+    if item.len() > ITEM_BYTES_MAX {
+        return Err("it has more than 1 MiB".into());
+    }
+    serde_json::from_slice(item).map_err(Skip::because)
+}
+
+/// Gives the items of a list to a function, while that says yes.
+struct Items<F>(F);
+
+impl<'a, F: FnMut(&'a RawValue) -> bool> Visitor<'a> for Items<F> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(mut self, mut list: A) -> Result<(), A::Error> {
+        while let Some(item) = list.next_element()? {
+            if !self.0(item) {
+                return Err(de::Error::custom("the list is too long"));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Deserialize)]
+struct Body<'a> {
+    host_id: Option<String>,
+    #[serde(borrow)]
+    metrics: &'a RawValue,
+}
+
+#[derive(Deserialize)]
+struct Metric {
+    name: String,
+    value: Value,
+    #[serde(default)]
+    timestamp: Value,
+    #[serde(alias = "labels")]
+    tags: Option<BTreeMap<String, Value>>,
+}
+
+pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+    let (body, mut tags): (Body<'_>, _) = (serde_json::from_slice(body)?, Tags::default());
+    body.host_id.iter().for_each(|host| tags.push(Rank::Fixed, "host_id", host));
+    let shared = tags.len();
+    each_item(("metrics", body.metrics), points, |metric: Metric, points| {
+        tags.truncate(shared);
+        metric.store(&mut tags, points)
+    })
+}
+
+pub(super) fn decode_adapter(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+    let outcome = parse(body).and_then(|metric: Metric| metric.store(&mut Tags::default(), points));
+    points.settle(outcome, || "the record".to_owned())
+}
+
+impl Metric {
+    fn store(&self, tags: &mut Tags, points: &mut Points) -> Result<(), Skip> {
+        if self.name.is_empty() {
+            return Err("its name is empty".into());
+        }
+        let value = match &self.value {
+            Value::Bool(is_true) => Some(f64::from(*is_true)),
+            Value::String(text) => text.parse().ok(),
+            other => other.as_f64(),
+        };
+        let value = value.ok_or_else(|| {
+            Skip::Refused(format!("the value {} of {} is not a number", self.value, self.name))
+        })?;
+        let of_fraction = |time: f64| if time < 1e11 { ms_of_seconds(time) } else { ms_by_size(time as i64) };
+        let time_ms = match &self.timestamp {
+            Value::Null => Some(points.now_ms),
+            Value::String(text) => text.parse().ok().map(jiff::Timestamp::as_millisecond),
+            other => other.as_i64().map(ms_by_size).or_else(|| other.as_f64().map(of_fraction)),
+        };
+        let time_ms = time_ms.ok_or_else(|| {
+            Skip::Refused(format!("invalid timestamp {}: expected a Unix time, or RFC 3339", self.timestamp))
+        })?;
+        tags.push_name(&points.settings, &self.name);
+        for (key, value) in self.tags.iter().flatten() {
+            match value {
+                Value::Null => {}
+                Value::String(text) => tags.push_tag(&points.settings, key, text),
+                other => tags.push_tag(&points.settings, key, &other.to_string()),
+            }
+        }
+        points.push(tags, Point::float(time_ms, value))
+    }
+}

@@ -1,0 +1,218 @@
+//! OpenTelemetry's metrics, translated as Prometheus's own receiver does it. But a point that cannot be translated costs only itself.
+//!
+//! This file goes through resources, scopes and metrics. `names.rs` and `attributes.rs` make labels, `data_points.rs` samples. JSON is turned into
+//! protobuf first (`json.rs`), whose table also names the fields behind the numbers here.
+
+mod attributes;
+mod data_points;
+mod json;
+mod names;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use saturn_model::{METRIC_NAME, MetricType};
+
+use super::message::Item;
+use super::points::{DecodeError, Kind, Point, Points, Skip, utf8};
+use super::settings::{Deltas, Otlp};
+use super::tags::{Rank, Tags};
+use data_points::{Metric, Shape};
+
+/// Attributes of a resource that become `job` and `instance`.
+const IDENTIFYING: [&str; 3] = ["service.namespace", "service.name", "service.instance.id"];
+/// Half of the time for which a query looks back.
+const TARGET_INFO_EVERY_MS: usize = 150_000;
+/// A day of them: one point with a wrong time must not make millions.
+const TARGET_INFOS_MAX: usize = 576;
+const DELTA: u64 = 1;
+const CUMULATIVE: u64 = 2;
+
+pub(super) fn decode_json(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+    let message = json::to_protobuf(body)?;
+    points.charge(message.len())?;
+    decode(&message, points)
+}
+
+pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+    let (settings, mut targets) = (Arc::clone(&points.settings), HashSet::new());
+    let mut reader = Reader { settings: &settings.otlp, tags: Tags::default(), points };
+    Item::Bytes(body, 0).each(1, |of_resource| {
+        let ([resource], first) = (of_resource.get([1])?, reader.points.iter().len());
+        let target = reader.resource(resource)?;
+        let shared = reader.tags.len();
+        of_resource.each(2, |of_scope| {
+            reader.tags.truncate(shared);
+            reader.scope(of_scope)
+        })?;
+        target.map_or(Ok(()), |target| reader.target_info((target, first), &mut targets))
+    })
+}
+
+struct Reader<'a> {
+    settings: &'a Otlp,
+    tags: Tags,
+    points: &'a mut Points,
+}
+
+/// An attribute of a resource or a scope that makes no label is left out: all of their points would go with it.
+fn unless_refused(outcome: Result<(), Skip>) -> Result<(), DecodeError> {
+    if let Err(Skip::Failed(error)) = outcome { Err(error) } else { Ok(()) }
+}
+
+impl Reader<'_> {
+    /// Sets the labels that all series of a resource have. Returns those of its `target_info`, if it has one.
+    fn resource(&mut self, resource: Item<'_>) -> Result<Option<String>, DecodeError> {
+        let (mut target, mut identity, mut has_others) = (Tags::default(), <[String; 3]>::default(), false);
+        self.tags.truncate(0);
+        resource.each(1, |attribute| {
+            unless_refused(attributes::read(attribute).and_then(|(key, value)| {
+                let identifying = IDENTIFYING.iter().position(|known| *known == key);
+                match identifying {
+                    Some(at) => identity[at] = value.to_string(),
+                    None => has_others = true,
+                }
+                if identifying.is_none() || self.settings.keep_identifying_resource_attributes {
+                    names::push_label(&mut target, self.settings, Rank::Own, (key, &value))?;
+                }
+                if self.settings.promotes(key) {
+                    names::push_label(&mut self.tags, self.settings, Rank::Inherited, (key, &value))?;
+                }
+                Ok(())
+            }))
+        })?;
+        let [namespace, name, instance] = identity;
+        let job = if namespace.is_empty() || name.is_empty() { name } else { format!("{namespace}/{name}") };
+        for (name, value) in
+            [("job", &job), ("instance", &instance)].into_iter().filter(|(_, value)| !value.is_empty())
+        {
+            self.tags.push(Rank::Fixed, name, value);
+            target.push(Rank::Fixed, name, value);
+        }
+        if !has_others || job.is_empty() && instance.is_empty() || target.is_full() {
+            return Ok(None);
+        }
+        let mut labels = String::new();
+        target.push(Rank::Fixed, METRIC_NAME, "target_info");
+        target.encode(&mut labels);
+        Ok(Some(labels))
+    }
+
+    /// Adds `target_info` for the time of the points from `first` on, unless the request has it already.
+    fn target_info(
+        &mut self,
+        (labels, first): (String, usize),
+        seen: &mut HashSet<(String, i64)>,
+    ) -> Result<(), DecodeError> {
+        let times = self.points.tail(first).map(|point| (point.time_ms, point.time_ms));
+        let Some((first_ms, last_ms)) = times.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))) else {
+            return Ok(());
+        };
+        for time_ms in
+            (first_ms..last_ms).step_by(TARGET_INFO_EVERY_MS).take(TARGET_INFOS_MAX).chain([last_ms])
+        {
+            self.points.charge(labels.len())?;
+            if seen.insert((labels.clone(), time_ms)) {
+                self.points.push_encoded(&labels, Point::float(time_ms, 1.0))?;
+            }
+        }
+        let described = self.points.describe("target_info")?;
+        (described.kind, described.help) = (MetricType::Gauge, "Target metadata".to_owned());
+        Ok(())
+    }
+
+    fn scope(&mut self, of_scope: Item<'_>) -> Result<(), DecodeError> {
+        let [scope, schema_url] = of_scope.get([1, 3])?;
+        let [name, version] = scope.get([1, 2])?;
+        if self.settings.promote_scope_metadata && !name.bytes().is_empty() {
+            let own = [("name", name), ("version", version), ("schema_url", schema_url)];
+            let mut push = |key: &str, value: &str| {
+                names::push_label(
+                    &mut self.tags,
+                    self.settings,
+                    Rank::Fixed,
+                    (&format!("otel_scope_{key}"), value),
+                )
+            };
+            for (key, value) in own {
+                unless_refused(utf8(value.bytes()).and_then(|value| push(key, value)))?;
+            }
+            scope.each(3, |attribute| {
+                unless_refused(attributes::read(attribute).and_then(|(key, value)| {
+                    if own.iter().any(|(taken, _)| *taken == key) { Ok(()) } else { push(key, &value) }
+                }))
+            })?;
+        }
+        let shared = self.tags.len();
+        of_scope.each(2, |metric| {
+            self.tags.truncate(shared);
+            self.metric(metric)
+        })
+    }
+
+    fn metric(&mut self, metric: Item<'_>) -> Result<(), DecodeError> {
+        let [name, help, unit, data @ ..] = metric.get([1, 2, 3, 5, 7, 9, 10, 11])?;
+        let Some((shape, data)) = Shape::ALL.into_iter().zip(data).find(|(_, data)| data.is_there()) else {
+            return Ok(());
+        };
+        let [original, help, unit] = [name, help, unit].map(|text| String::from_utf8_lossy(text.bytes()));
+        let [temporality, is_monotonic] = data.get([2, 3])?.map(Item::number);
+        let mut described = match shape {
+            Shape::Sum if is_monotonic != 0 => MetricType::Counter,
+            Shape::Gauge | Shape::Sum => MetricType::Gauge,
+            Shape::Histogram | Shape::Exponential => MetricType::Histogram,
+            Shape::Summary => MetricType::Summary,
+        };
+        let suffix = match shape {
+            Shape::Gauge if unit == "1" => "ratio",
+            _ if described == MetricType::Counter => "total",
+            _ => "",
+        };
+        let name = names::metric(self.settings.translation_strategy, (&original, &unit), suffix);
+        let temporality =
+            if matches!(shape, Shape::Gauge | Shape::Summary) { CUMULATIVE } else { temporality };
+        let kind = match (temporality, self.points.settings.deltas) {
+            _ if name.is_empty() => Err("its name has no usable character"),
+            (CUMULATIVE, _) if described == MetricType::Gauge => Ok(Kind::Plain),
+            (CUMULATIVE, _) => Ok(Kind::Total),
+            (DELTA, Deltas::Accumulate) => Ok(Kind::Delta(0)),
+            (DELTA, Deltas::Store) => {
+                described = MetricType::Unknown;
+                Ok(Kind::Plain)
+            }
+            (DELTA, Deltas::Refuse) => {
+                Err("the tenant's ingest settings say deltas: refuse; give the sender \
+                OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative")
+            }
+            _ => Err("its temporality is neither cumulative nor delta"),
+        };
+        let unit = names::unit(&unit);
+        if self.settings.type_and_unit_labels {
+            let described =
+                if described == MetricType::Unknown { String::new() } else { described.to_string() };
+            self.tags.push(Rank::Fixed, "__type__", &described);
+            self.tags.push(Rank::Fixed, "__unit__", &unit);
+        }
+        let (shared, before) = (self.tags.len(), self.points.iter().len());
+        data.each(1, |point| {
+            self.tags.truncate(shared);
+            let outcome = kind.map_err(Skip::from).and_then(|kind| {
+                Metric {
+                    name: &name,
+                    shape,
+                    kind,
+                    settings: self.settings,
+                    tags: &mut self.tags,
+                    points: self.points,
+                }
+                .add(point)
+            });
+            self.points.settle(outcome, || format!("metric {original:?}"))
+        })?;
+        if self.points.iter().len() > before {
+            let metadata = self.points.describe(&name)?;
+            (metadata.kind, metadata.help, metadata.unit) = (described, help.into_owned(), unit);
+        }
+        Ok(())
+    }
+}

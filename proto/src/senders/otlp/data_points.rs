@@ -1,0 +1,268 @@
+//! The samples of one data point.
+
+use std::sync::Arc;
+
+use saturn_model::{
+    BUCKETS_MAX, Buckets, CUSTOM_BUCKETS_SCHEMA, CountKind, CounterResetHint, Exemplar, Histogram,
+    LabelsBuilder, METRIC_NAME, STALE_NAN_BITS, TimestampMs,
+};
+
+use super::{attributes, names};
+use crate::senders::message::Item;
+use crate::senders::points::{Kind, Point, Points, Skip, Value};
+use crate::senders::settings::Otlp;
+use crate::senders::tags::{Rank, Tags};
+
+/// What Prometheus takes if a sender names none.
+const ZERO_THRESHOLD: f64 = 1e-128;
+/// The flag of a point that ends its series.
+const NO_RECORDED_VALUE: u64 = 1;
+/// An exemplar with more has too many attributes for Prometheus anyway.
+const EXEMPLAR_BYTES_MAX: usize = 2048;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shape {
+    Gauge,
+    Sum,
+    Histogram,
+    Exponential,
+    Summary,
+}
+
+impl Shape {
+    /// In the order of their fields.
+    pub(super) const ALL: [Self; 5] =
+        [Self::Gauge, Self::Sum, Self::Histogram, Self::Exponential, Self::Summary];
+
+    /// The numbers of the fields with a point's attributes, flags and exemplars. No field has the number 0.
+    fn fields(self) -> [u64; 3] {
+        match self {
+            Self::Gauge | Self::Summary => [7, 8, 0],
+            Self::Sum => [7, 8, 5],
+            Self::Histogram => [9, 10, 8],
+            Self::Exponential => [1, 10, 11],
+        }
+    }
+}
+
+/// The metric of a point, and where its samples go.
+pub(super) struct Metric<'a> {
+    pub(super) name: &'a str,
+    pub(super) shape: Shape,
+    pub(super) kind: Kind,
+    pub(super) settings: &'a Otlp,
+    pub(super) tags: &'a mut Tags,
+    pub(super) points: &'a mut Points,
+}
+
+/// What all samples of a point share.
+struct Shared {
+    time_ms: i64,
+    start_ms: i64,
+    is_stale: bool,
+    /// How many tags.
+    tags: usize,
+}
+
+fn ms(nanoseconds: Item<'_>) -> i64 {
+    (nanoseconds.number() / 1_000_000).cast_signed()
+}
+
+fn number(double: Item<'_>, whole: Item<'_>) -> f64 {
+    if whole.is_there() { whole.number().cast_signed() as f64 } else { double.double() }
+}
+
+/// The shortest decimal number, without an exponent.
+fn bound_text(bound: f64) -> String {
+    if bound.is_infinite() { format!("{bound:+}").replace("inf", "Inf") } else { bound.to_string() }
+}
+
+impl Metric<'_> {
+    pub(super) fn add(mut self, point: Item<'_>) -> Result<(), Skip> {
+        let [of_attributes, of_flags, of_exemplars] = self.shape.fields();
+        let (mut fields, mut exemplars, mut is_stale) = ([Item::Absent; 7], Vec::new(), false);
+        point.walk(|number, item| {
+            if number == of_attributes {
+                let (key, value) = attributes::read(item)?;
+                names::push_label(self.tags, self.settings, Rank::Own, (key, &value))?;
+            } else if number == of_flags {
+                is_stale = item.number() & NO_RECORDED_VALUE != 0;
+            } else if number == of_exemplars && exemplars.len() < BUCKETS_MAX {
+                exemplars.push(exemplar(item)?);
+            } else if number < 7 {
+                fields[number as usize] = item;
+            }
+            Ok::<_, Skip>(())
+        })?;
+        let [_, _, start, time, count_or_double, sum, whole] = fields;
+        if time.number() == 0 {
+            return Err("a point has no time".into());
+        }
+        let shared = Shared { time_ms: ms(time), start_ms: ms(start), is_stale, tags: self.tags.len() };
+        let count = count_or_double.number() as f64;
+        match self.shape {
+            Shape::Gauge | Shape::Sum => {
+                self.float(&shared, ("", None), number(count_or_double, whole), exemplars)
+            }
+            Shape::Histogram => self.histogram(&shared, (point, count, sum), exemplars),
+            Shape::Exponential => {
+                self.native(&shared, Histogram { count, sum: sum.double(), ..exponential(point)? }, exemplars)
+            }
+            Shape::Summary => {
+                self.float(&shared, ("_sum", None), sum.double(), Vec::new())?;
+                self.float(&shared, ("_count", None), count, Vec::new())?;
+                self.kind = Kind::Plain;
+                point.each(6, |quantile| {
+                    let [quantile, value] = quantile.get([1, 2])?.map(Item::double);
+                    self.float(&shared, ("", Some(("quantile", quantile))), value, Vec::new())
+                })
+            }
+        }
+    }
+
+    fn histogram(
+        &mut self,
+        shared: &Shared,
+        (point, count, sum): (Item<'_>, f64, Item<'_>),
+        mut exemplars: Vec<Exemplar>,
+    ) -> Result<(), Skip> {
+        let (counts, bounds) = (point.fixed_list(6, BUCKETS_MAX)?, point.fixed_list(7, BUCKETS_MAX)?);
+        if bounds.len() == BUCKETS_MAX {
+            return Err(too_many_buckets());
+        }
+        if let Kind::Delta(layout) = &mut self.kind {
+            *layout = bounds.iter().fold(0, |hash, bound| crc32c::crc32c_append(hash, &bound.to_le_bytes()));
+        }
+        let (counts, bounds) =
+            (counts.into_iter().map(|count| count as f64), bounds.into_iter().map(f64::from_bits));
+        if self.settings.convert_histograms_to_nhcb {
+            let (positive, custom_values) = (
+                Buckets::from_indexed((0..).zip(counts).filter(|(_, count)| *count > 0.0)),
+                bounds.collect(),
+            );
+            let histogram = Histogram {
+                schema: CUSTOM_BUCKETS_SCHEMA,
+                count,
+                sum: sum.double(),
+                positive,
+                custom_values,
+                ..Histogram::default()
+            };
+            return self.native(shared, histogram, exemplars);
+        }
+        if sum.is_there() {
+            self.float(shared, ("_sum", None), sum.double(), Vec::new())?;
+        }
+        self.float(shared, ("_count", None), count, Vec::new())?;
+        exemplars.sort_by(|a, b| b.value.total_cmp(&a.value));
+        let mut below = 0.0;
+        for (bound, count) in bounds.zip(counts).filter(|(bound, _)| *bound != f64::INFINITY) {
+            below += count;
+            let own = std::iter::from_fn(|| exemplars.pop_if(|exemplar| exemplar.value <= bound)).collect();
+            self.float(shared, ("_bucket", Some(("le", bound))), below, own)?;
+        }
+        self.float(shared, ("_bucket", Some(("le", f64::INFINITY))), count, exemplars)
+    }
+
+    fn float(
+        &mut self,
+        shared: &Shared,
+        (suffix, bound): (&str, Option<(&str, f64)>),
+        value: f64,
+        exemplars: Vec<Exemplar>,
+    ) -> Result<(), Skip> {
+        self.tags.truncate(shared.tags);
+        match suffix {
+            "" => self.tags.push(Rank::Fixed, METRIC_NAME, self.name),
+            _ => self.tags.push(Rank::Fixed, METRIC_NAME, &[self.name, suffix].concat()),
+        }
+        if let Some((name, bound)) = bound {
+            self.tags.push(Rank::Fixed, name, &bound_text(bound));
+        }
+        self.push(
+            shared,
+            Value::Float(if shared.is_stale { f64::from_bits(STALE_NAN_BITS) } else { value }),
+            exemplars,
+        )
+    }
+
+    fn native(
+        &mut self,
+        shared: &Shared,
+        mut histogram: Histogram,
+        exemplars: Vec<Exemplar>,
+    ) -> Result<(), Skip> {
+        if shared.is_stale {
+            histogram = Histogram { sum: f64::from_bits(STALE_NAN_BITS), ..Histogram::default() };
+        } else if self.kind == Kind::Plain {
+            histogram.hint = CounterResetHint::Gauge;
+        }
+        let histogram = histogram.admit(CountKind::Integer).map_err(Skip::because)?;
+        self.tags.push(Rank::Fixed, METRIC_NAME, self.name);
+        self.push(shared, Value::Histogram(Arc::new(histogram)), exemplars)
+    }
+
+    fn push(&mut self, shared: &Shared, value: Value, exemplars: Vec<Exemplar>) -> Result<(), Skip> {
+        let Shared { time_ms, start_ms, is_stale, .. } = *shared;
+        let kind = if is_stale { Kind::Plain } else { self.kind };
+        self.points.push(self.tags, Point { time_ms, start_ms, value: Some(value), kind, exemplars })
+    }
+}
+
+fn too_many_buckets() -> Skip {
+    Skip::Refused(format!("a histogram has {BUCKETS_MAX} buckets or more"))
+}
+
+/// The buckets of an exponential histogram. Scales above 8 are reduced when it is admitted.
+fn exponential(point: Item<'_>) -> Result<Histogram, Skip> {
+    let [scale, zeros, positive, negative, threshold] = point.get([6, 7, 8, 9, 14])?;
+    let side = |side: Item<'_>| {
+        let ([offset], counts) = (side.get([1])?, side.varint_list(2, BUCKETS_MAX)?);
+        if counts.len() == BUCKETS_MAX {
+            return Err(too_many_buckets());
+        }
+        let offset = i32::try_from(offset.zigzag())
+            .ok()
+            .filter(|offset| offset.unsigned_abs() < 3 << 29)
+            .ok_or("a histogram's offset is out of range")?;
+        // OpenTelemetry numbers a bucket by its lower bound, Prometheus by its upper one.
+        let filled = (offset + 1..).zip(counts).filter(|(_, count)| *count > 0);
+        Ok(Buckets::from_indexed(filled.map(|(index, count)| (index, count as f64))))
+    };
+    Ok(Histogram {
+        schema: i32::try_from(scale.zigzag())
+            .ok()
+            .filter(|scale| *scale >= -4)
+            .ok_or("a histogram's scale is below -4")?,
+        zero_threshold: if threshold.double() > 0.0 { threshold.double() } else { ZERO_THRESHOLD },
+        zero_count: zeros.number() as f64,
+        positive: side(positive)?,
+        negative: side(negative)?,
+        ..Histogram::default()
+    })
+}
+
+/// Its attributes go if they make it too long; the ids stay.
+fn exemplar(message: Item<'_>) -> Result<Exemplar, Skip> {
+    let [time, double, span, trace, whole] = message.get([2, 3, 4, 5, 6])?;
+    let mut labels = LabelsBuilder::new();
+    for (name, id) in [("span_id", span.bytes()), ("trace_id", trace.bytes())] {
+        if id.len() <= 16 && id.iter().any(|byte| *byte != 0) {
+            labels.set(name, &id.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
+        }
+    }
+    let short =
+        Exemplar { timestamp: TimestampMs(ms(time)), value: number(double, whole), labels: labels.build() };
+    if message.bytes().len() > EXEMPLAR_BYTES_MAX {
+        return Ok(short);
+    }
+    message.each(7, |attribute| {
+        let (key, value) = attributes::read(attribute)?;
+        if !key.is_empty() && labels.get(key).is_none() {
+            labels.set(key, &value);
+        }
+        Ok::<_, Skip>(())
+    })?;
+    let long = Exemplar { labels: labels.build(), ..short };
+    Ok(if long.is_too_long() { short } else { long })
+}

@@ -1,0 +1,274 @@
+//! Turns OTLP's JSON into protobuf while it is read, so that there is one translation.
+//!
+//! All numbers become varints, which `message.rs` reads as it does fixed ones. Source: `opentelemetry/proto/metrics/v1/metrics.proto`.
+
+use std::borrow::Cow;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde::Deserialize;
+use serde::de::{
+    DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor,
+};
+
+use crate::fields::WIRE_BYTES;
+use crate::varint::{put_varint, zigzag};
+
+/// What a field holds: first the plain kinds, then the messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Type {
+    Text,
+    Hex,
+    Base64,
+    Whole,
+    Zigzag,
+    Double,
+    Request,
+    OfResource,
+    Resource,
+    OfScope,
+    Scope,
+    KeyValue,
+    Any,
+    List,
+    Map,
+    Metric,
+    Numbers,
+    Histograms,
+    Exponentials,
+    Summaries,
+    Number,
+    Histogram,
+    Exponential,
+    Buckets,
+    Summary,
+    Quantile,
+    Exemplar,
+}
+
+/// The number and the type of a field of a message, if Saturn reads it.
+fn field(message: Type, name: &str) -> Option<(u64, Type)> {
+    use Type::*;
+    Some(match (message, name) {
+        (Request, "resourceMetrics") => (1, OfResource),
+        (OfResource, "resource") => (1, Resource),
+        (OfResource, "scopeMetrics") => (2, OfScope),
+        (Resource, "attributes") => (1, KeyValue),
+        (OfScope, "scope") => (1, Scope),
+        (OfScope, "metrics") => (2, Metric),
+        (OfScope, "schemaUrl") => (3, Text),
+        (Scope, "name") => (1, Text),
+        (Scope, "version") => (2, Text),
+        (Scope, "attributes") => (3, KeyValue),
+        (KeyValue, "key") => (1, Text),
+        (KeyValue, "value") => (2, Any),
+        (Any, "stringValue") => (1, Text),
+        (Any, "boolValue") => (2, Whole),
+        (Any, "intValue") => (3, Whole),
+        (Any, "doubleValue") => (4, Double),
+        (Any, "arrayValue") => (5, List),
+        (Any, "kvlistValue") => (6, Map),
+        (Any, "bytesValue") => (7, Base64),
+        (List, "values") => (1, Any),
+        (Map, "values") => (1, KeyValue),
+        (Metric, "name") => (1, Text),
+        (Metric, "description") => (2, Text),
+        (Metric, "unit") => (3, Text),
+        (Metric, "gauge") => (5, Numbers),
+        (Metric, "sum") => (7, Numbers),
+        (Metric, "histogram") => (9, Histograms),
+        (Metric, "exponentialHistogram") => (10, Exponentials),
+        (Metric, "summary") => (11, Summaries),
+        (Numbers | Histograms | Exponentials, "aggregationTemporality") => (2, Whole),
+        (Numbers, "dataPoints") => (1, Number),
+        (Numbers, "isMonotonic") => (3, Whole),
+        (Histograms, "dataPoints") => (1, Histogram),
+        (Exponentials, "dataPoints") => (1, Exponential),
+        (Summaries, "dataPoints") => (1, Summary),
+        (Number | Histogram | Exponential | Summary, "startTimeUnixNano") => (2, Whole),
+        (Number | Histogram | Exponential | Summary, "timeUnixNano") => (3, Whole),
+        (Number | Summary, "attributes") => (7, KeyValue),
+        (Number | Summary, "flags") => (8, Whole),
+        (Number, "asDouble") => (4, Double),
+        (Number, "exemplars") => (5, Exemplar),
+        (Number, "asInt") => (6, Whole),
+        (Histogram | Exponential | Summary, "count") => (4, Whole),
+        (Histogram | Exponential | Summary, "sum") => (5, Double),
+        (Histogram | Exponential, "flags") => (10, Whole),
+        (Histogram, "bucketCounts") => (6, Whole),
+        (Histogram, "explicitBounds") => (7, Double),
+        (Histogram, "exemplars") => (8, Exemplar),
+        (Histogram, "attributes") => (9, KeyValue),
+        (Exponential, "attributes") => (1, KeyValue),
+        (Exponential, "scale") => (6, Zigzag),
+        (Exponential, "zeroCount") => (7, Whole),
+        (Exponential, "positive") => (8, Buckets),
+        (Exponential, "negative") => (9, Buckets),
+        (Exponential, "exemplars") => (11, Exemplar),
+        (Exponential, "zeroThreshold") => (14, Double),
+        (Buckets, "offset") => (1, Zigzag),
+        (Buckets, "bucketCounts") => (2, Whole),
+        (Summary, "quantileValues") => (6, Quantile),
+        (Quantile, "quantile") => (1, Double),
+        (Quantile, "value") => (2, Double),
+        (Exemplar, "timeUnixNano") => (2, Whole),
+        (Exemplar, "asDouble") => (3, Double),
+        (Exemplar, "spanId") => (4, Hex),
+        (Exemplar, "traceId") => (5, Hex),
+        (Exemplar, "asInt") => (6, Whole),
+        (Exemplar, "filteredAttributes") => (7, KeyValue),
+        _ => return None,
+    })
+}
+
+pub(super) fn to_protobuf(body: &[u8]) -> serde_json::Result<Vec<u8>> {
+    let (mut out, mut json) = (Vec::new(), serde_json::Deserializer::from_slice(body));
+    if !body.is_empty() {
+        json.deserialize_map(Field { number: 0, kind: Type::Request, out: &mut out })?;
+    }
+    json.end().map(|()| out)
+}
+
+/// Writes the next value as a field; a list as that field, repeated.
+struct Field<'o> {
+    number: u64,
+    kind: Type,
+    out: &'o mut Vec<u8>,
+}
+
+#[derive(Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl Field<'_> {
+    fn put_number<E: Error>(self, number: Option<u64>, found: Unexpected<'_>) -> Result<(), E> {
+        let number = number.ok_or_else(|| E::invalid_value(found, &self))?;
+        put_varint(self.out, self.number << 3);
+        put_varint(self.out, number);
+        Ok(())
+    }
+
+    fn put_bytes(self, bytes: &[u8]) {
+        put_varint(self.out, self.number << 3 | WIRE_BYTES);
+        put_varint(self.out, bytes.len() as u64);
+        self.out.extend_from_slice(bytes);
+    }
+
+    fn of_whole(&self, value: i128) -> Option<u64> {
+        match self.kind {
+            Type::Whole => {
+                u64::try_from(value).or_else(|_| i64::try_from(value).map(i64::cast_unsigned)).ok()
+            }
+            Type::Zigzag => value.try_into().ok().map(zigzag),
+            Type::Double => Some((value as f64).to_bits()),
+            _ => None,
+        }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Field<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
+        from.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Field<'_> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(match self.kind {
+            Type::Text => "a string",
+            Type::Hex => "hexadecimal digits",
+            Type::Base64 => "base64",
+            Type::Whole | Type::Zigzag => "a whole number",
+            Type::Double => "a number",
+            _ => "an object",
+        })
+    }
+
+    fn visit_unit<E>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
+        self.visit_u64(value.into())
+    }
+
+    fn visit_u64<E: Error>(self, value: u64) -> Result<(), E> {
+        let number = self.of_whole(value.into());
+        self.put_number(number, Unexpected::Unsigned(value))
+    }
+
+    fn visit_i64<E: Error>(self, value: i64) -> Result<(), E> {
+        let number = self.of_whole(value.into());
+        self.put_number(number, Unexpected::Signed(value))
+    }
+
+    fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
+        let number = if self.kind == Type::Double {
+            Some(value.to_bits())
+        } else {
+            self.of_whole(value as i128).filter(|_| value.fract() == 0.0)
+        };
+        self.put_number(number, Unexpected::Float(value))
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        let found = Unexpected::Str(text);
+        let bytes: Option<Cow<'_, [u8]>> = match self.kind {
+            Type::Text => Some(text.as_bytes().into()),
+            Type::Hex => (0..text.len())
+                .step_by(2)
+                .map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok())
+                .collect(),
+            Type::Base64 => BASE64_STANDARD.decode(text).ok().map(Cow::from),
+            Type::Double => return self.put_number(text.parse().ok().map(f64::to_bits), found),
+            _ => {
+                let number = match text.strip_prefix("AGGREGATION_TEMPORALITY_") {
+                    Some("DELTA") => Some(1),
+                    Some("CUMULATIVE") => Some(2),
+                    Some(_) => Some(0),
+                    None => text.parse().ok().and_then(|value| self.of_whole(value)),
+                };
+                return self.put_number(number, found);
+            }
+        };
+        let bytes = bytes.ok_or_else(|| E::invalid_value(found, &self))?;
+        self.put_bytes(&bytes);
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
+        while list.next_element_seed(Field { number: self.number, kind: self.kind, out: self.out })?.is_some()
+        {
+        }
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
+        if self.kind < Type::Request {
+            return Err(Error::invalid_type(Unexpected::Map, &self));
+        }
+        let start = self.out.len();
+        while let Some(Name(name)) = members.next_key()? {
+            match field(self.kind, &name).or_else(|| field(self.kind, &camel_case(&name))) {
+                Some((number, kind)) => members.next_value_seed(Field { number, kind, out: self.out })?,
+                None => _ = members.next_value::<IgnoredAny>()?,
+            }
+        }
+        if self.kind != Type::Request {
+            // Only now its length is known, which belongs before it.
+            let len = self.out.len() - start;
+            put_varint(self.out, self.number << 3 | WIRE_BYTES);
+            put_varint(self.out, len as u64);
+            self.out[start..].rotate_left(len);
+        }
+        Ok(())
+    }
+}
+
+/// Some senders write the names that the fields have in the schema.
+fn camel_case(name: &str) -> String {
+    let pairs = name.chars().zip(" ".chars().chain(name.chars())).filter(|(next, _)| *next != '_');
+    pairs.map(|(next, before)| if before == '_' { next.to_ascii_uppercase() } else { next }).collect()
+}

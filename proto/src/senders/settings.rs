@@ -1,0 +1,141 @@
+//! What a tenant decides about the samples that it gets. The keys are those of Prometheus where it has them.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Deserializer};
+
+use crate::relabel::Rule;
+
+/// What `recommended` stands for among promoted attributes: the list in Prometheus's guide.
+const RECOMMENDED: [&str; 19] = [
+    "service.instance.id",
+    "service.name",
+    "service.namespace",
+    "service.version",
+    "cloud.availability_zone",
+    "cloud.region",
+    "container.name",
+    "deployment.environment",
+    "deployment.environment.name",
+    "k8s.cluster.name",
+    "k8s.container.name",
+    "k8s.cronjob.name",
+    "k8s.daemonset.name",
+    "k8s.deployment.name",
+    "k8s.job.name",
+    "k8s.namespace.name",
+    "k8s.pod.name",
+    "k8s.replicaset.name",
+    "k8s.statefulset.name",
+];
+
+/// See the module's description, and `docs/send/settings.md`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Settings {
+    /// Change and drop series.
+    pub metric_relabel_configs: Vec<Rule>,
+    /// Senders of which only one counts at a time.
+    pub ha_pairs: HaPairs,
+    /// Whether a counter that has just started gets a sample 0 at its start time.
+    pub created_timestamp_zero_ingestion: bool,
+    pub(super) deltas: Deltas,
+    pub(super) names: Names,
+    pub(super) influx: Influx,
+    pub(super) otlp: Otlp,
+}
+
+/// How the samples of a pair of Prometheus servers are told apart.
+#[derive(Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct HaPairs {
+    /// Otherwise the samples of all replicas are stored, with all of their labels.
+    pub enabled: bool,
+    /// Names the pair.
+    pub cluster_label: String,
+    /// Names one of its servers.
+    pub replica_label: String,
+    /// How far another replica must be ahead to take over.
+    #[serde(deserialize_with = "duration")]
+    pub failover_timeout: Duration,
+}
+
+impl Default for HaPairs {
+    fn default() -> Self {
+        let (cluster_label, replica_label) = ("cluster".into(), "__replica__".into());
+        Self { enabled: true, cluster_label, replica_label, failover_timeout: Duration::from_secs(30) }
+    }
+}
+
+/// Reads a duration of one second to one hour, such as `30s`.
+///
+/// # Errors
+/// If it is none.
+pub fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+    let text = String::deserialize(from)?;
+    let parsed =
+        text.parse::<jiff::SignedDuration>().ok().filter(|parsed| (1..=3600).contains(&parsed.as_secs()));
+    let wrong = || serde::de::Error::custom(format!("invalid duration {text:?}: expected 1s to 1h"));
+    parsed.map(jiff::SignedDuration::unsigned_abs).ok_or_else(wrong)
+}
+
+/// What becomes of values that say how much was added since the last one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Deltas {
+    #[default]
+    Accumulate,
+    Store,
+    Refuse,
+}
+
+/// What becomes of dots and other characters that Prometheus's classic names lack.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Names {
+    #[default]
+    Underscores,
+    Utf8,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Influx {
+    pub(super) db_label: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Otlp {
+    pub(super) translation_strategy: Translation,
+    promote_resource_attributes: Vec<String>,
+    pub(super) promote_all_resource_attributes: bool,
+    ignore_resource_attributes: Vec<String>,
+    pub(super) keep_identifying_resource_attributes: bool,
+    pub(super) promote_scope_metadata: bool,
+    pub(super) convert_histograms_to_nhcb: bool,
+    pub(super) type_and_unit_labels: bool,
+    /// This and the next one are on unless they are set.
+    pub(super) label_name_underscore_sanitization: Option<bool>,
+    pub(super) label_name_preserve_multiple_underscores: Option<bool>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+pub(super) enum Translation {
+    #[default]
+    UnderscoreEscapingWithSuffixes,
+    UnderscoreEscapingWithoutSuffixes,
+    NoUTF8EscapingWithSuffixes,
+    #[serde(rename = "NoTranslation")]
+    None,
+}
+
+impl Otlp {
+    /// Whether an attribute of a resource becomes a label of all its series.
+    pub(super) fn promotes(&self, key: &str) -> bool {
+        let is_named = |name: &String| name == key || name == "recommended" && RECOMMENDED.contains(&key);
+        let is_wanted =
+            self.promote_all_resource_attributes || self.promote_resource_attributes.iter().any(is_named);
+        is_wanted && !self.ignore_resource_attributes.iter().any(is_named)
+    }
+}

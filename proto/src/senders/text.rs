@@ -1,0 +1,261 @@
+//! What Prometheus scrapes, when it is pushed: the classic text, OpenMetrics, and the protobuf that Go's client sends to a Pushgateway.
+
+use saturn_model::{Exemplar, Labels, METRIC_NAME, MetricType, TimestampMs};
+
+use super::message::Item;
+use super::points::{DecodeError, Kind, Point, Points, Skip, ms_of_seconds, utf8};
+use super::tags::{Rank, Tags};
+use crate::exposition::{Line, parse_text};
+use crate::fields::Fields;
+
+/// Which of Prometheus's formats a body has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Syntax {
+    /// Version 0.0.4, with times in milliseconds.
+    Classic,
+    /// With times in seconds, exemplars and start times.
+    OpenMetrics,
+    /// `MetricFamily` messages, each behind its length. Of a native histogram, only count and sum are read.
+    Protobuf,
+}
+
+type Pairs = [(String, String)];
+
+struct Reader {
+    syntax: Syntax,
+    takes_times: bool,
+    tags: Tags,
+    /// How many of the tags all series have.
+    shared: usize,
+    family: (String, MetricType),
+    /// In OpenMetrics, the lines of one counter, histogram or summary follow each other, and one of them may have the start time of all.
+    group: Group,
+}
+
+#[derive(Default)]
+struct Group {
+    labels: Option<Vec<(String, String)>>,
+    /// The first point that has no start time yet.
+    first: usize,
+    start_ms: i64,
+}
+
+pub(super) fn decode(
+    body: &[u8],
+    (syntax, labels): (Syntax, &Pairs),
+    points: &mut Points,
+) -> Result<(), DecodeError> {
+    Reader::new(syntax, labels).read(body, points)
+}
+
+pub(super) fn decode_push(
+    body: &[u8],
+    (syntax, group): (Syntax, &Pairs),
+    points: &mut Points,
+) -> Result<(), DecodeError> {
+    let mut reader = Reader { takes_times: false, ..Reader::new(syntax, group) };
+    reader.read(body, points)?;
+    // Alerts take it for the time of the last success.
+    if points.refusals.count > 0 {
+        return Ok(());
+    }
+    let pushed =
+        format!("# TYPE push_time_seconds gauge\npush_time_seconds {}", points.now_ms as f64 / 1000.0);
+    decode(pushed.as_bytes(), (Syntax::Classic, group), points)
+}
+
+impl Reader {
+    fn new(syntax: Syntax, labels: &Pairs) -> Self {
+        let mut tags = Tags::default();
+        labels.iter().for_each(|(name, value)| tags.push(Rank::Fixed, name, value));
+        Self {
+            syntax,
+            takes_times: true,
+            shared: tags.len(),
+            tags,
+            family: Default::default(),
+            group: Group::default(),
+        }
+    }
+
+    fn read(&mut self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+        if self.syntax == Syntax::Protobuf {
+            return self.families(body, points);
+        }
+        points.each_line(body, |line, points| match line.strip_prefix('#') {
+            Some(comment) => self.comment(comment.trim_start(), points),
+            None => self.sample(Line::parse_with_exemplar(line)?, points),
+        })
+    }
+
+    fn comment(&mut self, comment: &str, points: &mut Points) -> Result<(), Skip> {
+        let Some((word @ ("HELP" | "TYPE" | "UNIT"), rest)) = comment.split_once([' ', '\t']) else {
+            return Ok(());
+        };
+        let rest = rest.trim_start();
+        let (name, text) = match rest.strip_prefix('"') {
+            Some(quoted) => parse_text(quoted)?,
+            None => rest
+                .split_once([' ', '\t'])
+                .map_or((rest.to_owned(), ""), |(name, text)| (name.to_owned(), text)),
+        };
+        match (word, text.trim_start()) {
+            ("HELP", help) => {
+                let parts = help.split("\\\\").map(|part| part.replace("\\n", "\n").replace("\\\"", "\""));
+                points.describe(&name)?.help = parts.collect::<Vec<_>>().join("\\");
+            }
+            ("UNIT", unit) => points.describe(&name)?.unit = unit.to_owned(),
+            (_, kind) => {
+                let kind = if kind == "untyped" { "unknown" } else { kind };
+                let kind = (0..8)
+                    .map(MetricType::from_number)
+                    .find(|known| known.to_string() == kind)
+                    .ok_or("its type is unknown")?;
+                points.describe(&name)?.kind = kind;
+                (self.family, self.group) = ((name, kind), Group::default());
+            }
+        }
+        Ok(())
+    }
+
+    fn sample(
+        &mut self,
+        (mut line, exemplar): (Line, Option<Line>),
+        points: &mut Points,
+    ) -> Result<(), Skip> {
+        line.labels.sort_unstable();
+        if line.labels.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+            return Err("a label comes twice".into());
+        }
+        let time_ms = match line.time {
+            None => points.now_ms,
+            Some(_) if !self.takes_times => return Err("pushed metrics must not have timestamps".into()),
+            Some(seconds) if self.syntax == Syntax::OpenMetrics => ms_of_seconds(seconds),
+            Some(ms) if ms.fract() == 0.0 => ms as i64,
+            Some(_) => return Err("its time is not in whole milliseconds".into()),
+        };
+        let suffix = line
+            .name
+            .strip_prefix(&self.family.0)
+            .filter(|suffix| ["", "_total", "_bucket", "_sum", "_count", "_created"].contains(suffix));
+        let kind = suffix.map_or(MetricType::Unknown, |_| self.family.1);
+        let is_bound = |name: &str| {
+            matches!((kind, name), (MetricType::Histogram, "le") | (MetricType::Summary, "quantile"))
+        };
+        let mut point = Point::float(time_ms, line.value);
+        if self.syntax == Syntax::OpenMetrics
+            && matches!(kind, MetricType::Counter | MetricType::Histogram | MetricType::Summary)
+        {
+            let labels = Some(line.labels.iter().filter(|(name, _)| !is_bound(name)).cloned().collect());
+            let next = points.iter().len();
+            if self.group.labels != labels {
+                self.group = Group { labels, first: next, start_ms: 0 };
+            }
+            if suffix == Some("_created") {
+                self.group.start_ms = ms_of_seconds(line.value);
+                points
+                    .tail(std::mem::replace(&mut self.group.first, next))
+                    .for_each(|point| point.start_ms = self.group.start_ms);
+                return Ok(());
+            }
+            point.start_ms = self.group.start_ms;
+            point.kind = if suffix == Some("") { Kind::Plain } else { Kind::Total };
+        }
+        point.exemplars.extend(exemplar.and_then(|Line { labels, value, time, .. }| {
+            let labels =
+                Labels::from_pairs(labels.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+                    .ok()?;
+            Some(Exemplar { timestamp: TimestampMs(time.map_or(time_ms, ms_of_seconds)), value, labels })
+        }));
+        self.tags.truncate(self.shared);
+        self.tags.push(Rank::Fixed, METRIC_NAME, &line.name);
+        for (name, value) in &line.labels {
+            let bound = is_bound(name).then(|| value.parse().ok().map(bound_text)).flatten();
+            self.tags.push(Rank::Own, name, bound.as_ref().unwrap_or(value));
+        }
+        points.push(&mut self.tags, point)
+    }
+
+    /// Source: `io/prometheus/client/metrics.proto`.
+    fn families(&mut self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+        let mut lengths = Fields::new(body, 0);
+        while lengths.at < body.len() {
+            let len = usize::try_from(lengths.varint("invalid length")?).unwrap_or(usize::MAX);
+            let bytes = lengths.take(len, "truncated metric family")?;
+            let family = Item::Bytes(bytes, lengths.offset_of(bytes));
+            let [name, help, kind] = family.get([1, 2, 3])?;
+            let name = String::from_utf8_lossy(name.bytes()).into_owned();
+            let described = points.describe(&name)?;
+            described.help = String::from_utf8_lossy(help.bytes()).into_owned();
+            described.kind = match kind.number() {
+                0 => MetricType::Counter,
+                1 => MetricType::Gauge,
+                2 => MetricType::Summary,
+                4 => MetricType::Histogram,
+                _ => MetricType::Unknown,
+            };
+            self.family = (name, described.kind);
+            family.each(4, |metric| {
+                let outcome = self.metric(metric, points);
+                points.settle(outcome, || format!("metric {:?}", self.family.0))
+            })?;
+        }
+        Ok(())
+    }
+
+    fn metric(&mut self, metric: Item<'_>, points: &mut Points) -> Result<(), Skip> {
+        let mut labels = Vec::new();
+        metric.each(1, |pair| {
+            points.charge(size_of::<(String, String)>())?;
+            let [name, value] = pair.get([1, 2])?;
+            labels.push((utf8(name.bytes())?.to_owned(), utf8(value.bytes())?.to_owned()));
+            Ok::<_, Skip>(())
+        })?;
+        let [gauge, counter, summary, untyped, time, histogram] = metric.get([2, 3, 4, 5, 6, 7])?;
+        let time = time.is_there().then(|| time.number().cast_signed() as f64);
+        let mut add = |suffix: &str, bound: Option<(&str, f64)>, value: f64| {
+            let labels = labels
+                .iter()
+                .cloned()
+                .chain(bound.map(|(name, bound)| (name.to_owned(), bound_text(bound))))
+                .collect();
+            self.sample(
+                (Line { name: format!("{}{suffix}", self.family.0), labels, value, time }, None),
+                points,
+            )
+        };
+        if let Some(plain) = [gauge, counter, untyped].into_iter().find(|item| item.is_there()) {
+            return add("", None, plain.get([1])?[0].double());
+        }
+        let [count, sum] = [summary, histogram]
+            .into_iter()
+            .find(|item| item.is_there())
+            .ok_or("it has no value")?
+            .get([1, 2])?;
+        add("_sum", None, sum.double())?;
+        add("_count", None, count.number() as f64)?;
+        summary.each(3, |quantile| {
+            let [quantile, value] = quantile.get([1, 2])?;
+            add("", Some(("quantile", quantile.double())), value.double())
+        })?;
+        histogram.each(3, |bucket| match bucket.get([1, 2])? {
+            [_, bound] if bound.double() == f64::INFINITY => Ok(()),
+            [count, bound] => add("_bucket", Some(("le", bound.double())), count.number() as f64),
+        })?;
+        if histogram.is_there() {
+            add("_bucket", Some(("le", f64::INFINITY)), count.number() as f64)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// `le` and `quantile` as Prometheus 3 writes them when it scrapes: `1.0`, `0.05`, `1e+06`.
+fn bound_text(bound: f64) -> String {
+    let scientific = format!("{bound:e}");
+    match scientific.split_once('e').map(|(digits, power)| (digits, power.parse().unwrap_or(0_i32))) {
+        Some((_, -4..6)) => format!("{:?}", bound + 0.0),
+        Some((digits, power)) => format!("{digits}e{power:+03}"),
+        None => format!("{bound:+}").replace("inf", "Inf"),
+    }
+}
