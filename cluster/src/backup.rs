@@ -56,6 +56,11 @@ impl Cluster {
         let default = std::iter::once((None, &tenants.default));
         let records = tenants.records.iter().map(|(tenant, record)| (Some(tenant.clone()), record));
         for (tenant, record) in default.chain(records) {
+            if !record.ingest.is_empty() {
+                authority
+                    .change_members(MemberChange::SetIngest(tenant.clone(), record.ingest.clone()))
+                    .await?;
+            }
             let changes = changes(record);
             if !changes.is_empty() {
                 authority.change_members(MemberChange::SetTenant { tenant, changes }).await?;

@@ -3,6 +3,8 @@
 mod life;
 mod usage;
 
+use std::path::PathBuf;
+
 use anyhow::Context as _;
 use clap::Subcommand;
 use saturn_model::TenantId;
@@ -71,6 +73,21 @@ Examples:
         #[command(flatten)]
         whose: Whose,
     },
+    /// Show or replace what is done to samples on their way in: relabel rules, HA pairs, deltas, names of OpenTelemetry.
+    #[command(after_help = "\
+Examples:
+  saturnctl tenant ingest --tenant payments > ingest.yml
+  saturnctl tenant ingest --tenant payments --file ingest.yml")]
+    Ingest {
+        #[command(flatten)]
+        whose: Whose,
+        /// YAML file with the new settings. They are in force on all running nodes when the command returns.
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// Remove the settings, so that those for all tenants apply again.
+        #[arg(long, conflicts_with = "file")]
+        reset: bool,
+    },
     /// Show which shards hold a tenant's series. The node needs --web.enable-admin-api.
     Shards {
         /// Name of the tenant.
@@ -92,6 +109,7 @@ pub(crate) struct Whose {
 }
 
 const TENANTS: &str = "/api/v1/admin/tenants";
+const INGEST: &str = "/api/v1/admin/ingest";
 
 /// Runs a command.
 pub(crate) async fn run(api: &Api, command: &TenantCommand, output: Output) -> anyhow::Result<Exit> {
@@ -104,6 +122,17 @@ pub(crate) async fn run(api: &Api, command: &TenantCommand, output: Output) -> a
         TenantCommand::Suspend { name } => return life::suspend(api, name, true, output).await,
         TenantCommand::Resume { name } => return life::suspend(api, name, false, output).await,
         TenantCommand::Delete(args) => return life::delete(api, args).await,
+        TenantCommand::Ingest { whose, file, reset } => {
+            let read = |file: &PathBuf| {
+                std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
+            };
+            let text = file.as_ref().map(read).transpose()?.or(reset.then(String::new));
+            let in_force = ingest(api, whose.tenant.as_deref(), text).await?;
+            output.print(&in_force, |text| {
+                if text.is_empty() { "# Nothing is set.\n".to_owned() } else { text.clone() }
+            })?;
+            return Ok(Exit::Success);
+        }
         TenantCommand::Ls => return list(api, output).await,
         TenantCommand::Shards { name } => return shards(api, name, output).await,
         TenantCommand::Show { name: Some(name) } => api.report_to_operator(&path_of(name)?, &[]).await?,
@@ -126,6 +155,19 @@ pub(crate) async fn run(api: &Api, command: &TenantCommand, output: Output) -> a
     };
     output.print(&report, describe_settings)?;
     Ok(Exit::Success)
+}
+
+/// The ingest settings of a tenant or of all, after `new` ones have replaced them.
+async fn ingest(api: &Api, tenant: Option<&str>, new: Option<String>) -> anyhow::Result<String> {
+    let path = match tenant {
+        Some(name) => format!("{INGEST}/{}", TenantId::new(name)?),
+        None => INGEST.to_owned(),
+    };
+    match new {
+        None => api.report_to_operator(&path, &[]).await,
+        Some(text) if text.is_empty() => api.operate(&path, &[("reset", "true".to_owned())]).await,
+        Some(text) => api.operate(&path, &[("text", text)]).await,
+    }
 }
 
 async fn change(api: &Api, whose: &Whose, form: &[(&str, String)]) -> anyhow::Result<TenantReport> {

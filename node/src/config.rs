@@ -9,6 +9,7 @@ mod listing;
 mod memory;
 mod prometheus_flags;
 mod settings;
+pub(crate) mod sources;
 mod storage;
 mod tenants;
 mod value;
@@ -107,6 +108,8 @@ pub(crate) struct Config {
     pub(crate) canary: Option<TenantId>,
     /// Rules and alerts.
     pub(crate) alerting: AlertingConfig,
+    /// Listeners and topics.
+    pub(crate) sources: sources::SourcesConfig,
     /// The archive, if there is one.
     pub(crate) archive: Option<ArchiveConfig>,
     /// Least severe level that is logged: error, warn, info, debug or trace.
@@ -241,6 +244,7 @@ impl Config {
             },
             canary: given.set(settings::CANARY_TENANT).map(Value::tenant).transpose()?,
             alerting: alerting::read(&given)?,
+            sources: sources::SourcesConfig::read(&given)?,
             archive: ArchiveConfig::read(&given)?,
             log_level: given.value(settings::LOG_LEVEL).choice()?.to_owned(),
             log_format,

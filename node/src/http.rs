@@ -80,6 +80,11 @@ pub(crate) fn router(endpoints: Endpoints, traced_one_in: u64) -> Router {
         .layer(middleware::from_fn_with_state(sampling, trace))
 }
 
+/// What a listener for OpenTelemetry answers.
+pub(crate) fn otlp_router(Endpoints { access, ingest, .. }: &Endpoints) -> Router {
+    access.guard(Right::Tenant(Scope::Write), ingest::protocols::otlp_routes().with_state(ingest.clone()))
+}
+
 /// What exists at the top only.
 fn pages(Endpoints { access, operator, alerting, .. }: &Endpoints) -> Groups {
     vec![
@@ -96,7 +101,8 @@ fn api(Endpoints { access, ingest, queries, alerting, operator }: Endpoints) -> 
     let deletion = access.if_enabled(operator::routes::deletion(operator.clone()));
     let storage = access.if_enabled(operator::routes::storage(operator.clone()).merge(absent::snapshots()));
     vec![
-        (Right::Tenant(Scope::Write), ingest::routes::routes(ingest)),
+        (Right::Tenant(Scope::Write), ingest::protocols::routes(ingest)),
+        (Right::Nothing, ingest::protocols::greetings()),
         (Right::Tenant(Scope::Read), prometheus::routes::routes(queries)),
         (Right::Tenant(Scope::Read), absent::routes()),
         (Right::Tenant(Scope::Read), alerting::api::reading(Arc::clone(&alerting))),

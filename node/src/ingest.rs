@@ -1,17 +1,27 @@
-//! What senders push: each protocol is a page here and a decoder in `proto/`.
+//! What senders push: each protocol is a page in `protocols/` and a decoder in `proto/src/senders/`.
 //!
-//! `intake.rs` knows no protocol: it checks series and samples, cuts them into one batch per shard, and writes them.
-//! `own.rs` is for what the node makes itself, `gate.rs` for more than it can take, `delays.rs` knows how late samples arrive,
-//! and `usage.rs` writes down who sent and asked how much.
+//! * `push.rs` takes a request of any protocol: quota, gate, body. `sources/` read listeners and Kafka instead.
+//! * `in_place.rs` is the way of plain remote-write. All else takes `points.rs`: HA pairs, relabel rules and deltas, by the tenant's `settings.rs`.
+//!   What needs one node to decide is in `owners/`.
+//! * `intake.rs` knows no protocol: it checks series and samples, cuts them into one batch per shard, and writes them. `store.rs` calls it,
+//!   and has the answers that senders get if it fails.
+//! * `own.rs` is for what the node makes itself, `gate.rs` for more than it can take, `delays.rs` knows how late samples arrive,
+//!   and `usage.rs` writes down who sent and asked how much.
 
 pub(crate) mod canary;
 pub(crate) mod delays;
 pub(crate) mod gate;
+mod in_place;
 pub(crate) mod intake;
 pub(crate) mod metrics;
 pub(crate) mod own;
-pub(crate) mod remote_write;
-pub(crate) mod routes;
+pub(crate) mod owners;
+mod points;
+pub(crate) mod protocols;
+mod push;
+pub(crate) mod settings;
+pub(crate) mod sources;
+mod store;
 pub(crate) mod usage;
 
 use std::sync::Arc;
@@ -24,13 +34,20 @@ use crate::ingest::delays::Delays;
 use crate::ingest::gate::Gate;
 use crate::ingest::intake::KnownSeries;
 use crate::ingest::metrics::WriteMetrics;
+use crate::ingest::owners::known::Owners;
+use crate::ingest::settings::KnownSettings;
 use crate::life::Now;
 use crate::prometheus::read_path::reads::Reads;
 use crate::quotas::Quotas;
 
 /// Does what writes need all the time, for ever.
 pub(crate) async fn look_after(ingest: Ingest) {
-    tokio::join!(ingest.gate.follow(), ingest.known.forget_unused(), usage::keep(ingest.clone()));
+    tokio::join!(
+        ingest.gate.follow(),
+        ingest.known.forget_unused(),
+        ingest.owners.forget_unused(),
+        usage::keep(ingest.clone())
+    );
 }
 
 /// What writes need.
@@ -45,6 +62,8 @@ pub(crate) struct Ingest {
     pub(crate) delays: Arc<Delays>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) gate: Arc<Gate>,
+    pub(crate) settings: Arc<KnownSettings>,
+    pub(crate) owners: Arc<Owners>,
     /// The threads that store what was read. They get less time than those that answer clients.
     pub(crate) work: Handle,
     /// What queries have read, which is written down with the rest of the usage.

@@ -52,15 +52,20 @@ pub(crate) struct Bill {
 }
 
 impl Bill {
+    /// For what a listener or a topic brings to a tenant.
+    pub(crate) fn of_tenant(tenant: &Tenant, good: Good) -> Self {
+        let payers = vec![(Payer::Tenant(tenant.id.clone()), Allowance::of_tenant(&tenant.limits, good))];
+        Self { tenant: tenant.id.clone(), good, payers }
+    }
+
     /// For a request of this caller about a tenant.
     pub(crate) fn new(tenant: &Tenant, caller: &Caller, good: Good) -> Self {
-        let allowance = Allowance::of_tenant(&tenant.limits, good);
-        let mut payers = vec![(Payer::Tenant(tenant.id.clone()), allowance)];
-        payers.extend(caller.key().and_then(|(id, settings)| {
+        let mut bill = Self::of_tenant(tenant, good);
+        bill.payers.extend(caller.key().and_then(|(id, settings)| {
             let allowance = Allowance::of_key(settings, good)?;
             Some((Payer::Key(id.to_owned()), allowance))
         }));
-        Self { tenant: tenant.id.clone(), good, payers }
+        bill
     }
 }
 

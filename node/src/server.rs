@@ -40,6 +40,7 @@ use crate::ingest::delays::Delays;
 use crate::ingest::gate::Gate;
 use crate::ingest::intake::KnownSeries;
 use crate::ingest::metrics::WriteMetrics;
+use crate::ingest::sources::Sources;
 use crate::ingest::{self, Ingest};
 use crate::life::{Life, Now, Serving};
 use crate::operator::status::DiskProbe;
@@ -134,6 +135,10 @@ fn identify(config: &Config, listeners: &Listeners) -> anyhow::Result<(DataDir, 
         grpc_addr: advertised(listeners.grpc.local_addr()?),
         http_addr: advertised(listeners.http.local_addr()?),
     };
+    tracing::info!(
+        node = %me.id, zone = %me.zone, http = %me.http_addr, grpc = %me.grpc_addr, gossip = %me.gossip_addr,
+        data = %config.data_dir.display(), "starting"
+    );
     Ok((data, me))
 }
 
@@ -169,10 +174,6 @@ pub(crate) async fn serve(
     let (hangup, reload_asked) = (hangup()?, hangup()?);
     let listeners = Listeners::bind(&config).await?;
     let (data, me) = identify(&config, &listeners)?;
-    tracing::info!(
-        node = %me.id, zone = %me.zone, http = %me.http_addr, grpc = %me.grpc_addr, gossip = %me.gossip_addr,
-        data = %config.data_dir.display(), "starting"
-    );
     let Listeners { http, grpc, gossip } = listeners;
     let sockets = Sockets { grpc: grpc.into_std()?, gossip: gossip.into_std()? };
     let (questions, asked) = mpsc::channel(QUESTIONS_MAX);
@@ -189,6 +190,8 @@ pub(crate) async fn serve(
     let _canary = node.canary(&config, &endpoints.ingest);
     let _ingest = Task::spawn("writes", ingest::look_after(endpoints.ingest.clone()));
     let _queries = Task::spawn("others' queries", home::answer_all(endpoints.queries.clone(), queried));
+    let sources =
+        Sources::start(&config.sources, &endpoints.ingest, (&door, http::otlp_router(&endpoints))).await?;
     let router = http::router(endpoints, config.tracing.one_in);
     let _reloading = Task::spawn("reload of settings", Arc::clone(&reloader).follow(reload_asked));
     let _open = Task::spawn("warning about strangers", warn_of_strangers(config.clone()));
@@ -227,6 +230,7 @@ pub(crate) async fn serve(
             node.turn_away();
             tokio::time::sleep(reloader.shutdown_delay()).await;
         }
+        let _ = tokio::time::timeout(DRAIN_MAX, sources.stop()).await;
         draining.send_replace(true);
         let drained = async { tokio::join!(until_ended(http), running.leave()) };
         tokio::time::timeout(DRAIN_MAX, drained).await.is_ok()
@@ -448,6 +452,8 @@ impl Node {
             delays,
             quotas: Arc::clone(&quotas),
             gate,
+            settings: Arc::default(),
+            owners: Arc::default(),
             work: work.clone(),
             reads: Arc::clone(&self.reads),
         };

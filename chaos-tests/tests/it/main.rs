@@ -63,5 +63,6 @@ mod deploy;
 mod faults;
 mod members;
 mod retention;
+mod senders;
 mod tenants;
 mod tools;

@@ -8,6 +8,7 @@ use saturn_proto::report::{TenantReport, TenantSettingReport};
 use saturn_ring::{MemberChange, TENANT_SETTINGS, TenantChanges, TenantSetting, Tenants, selector_of};
 
 use crate::core::{Cluster, Refusal};
+use crate::metadata::raft::format::LEVEL_OF_INGEST;
 use crate::metadata::tenants::{LOOK_EVERY, LOOK_SOON, present, tell};
 
 /// Within this time after they know it, nodes pass a change to their storage.
@@ -39,14 +40,41 @@ impl Cluster {
             return Err(Refusal::Unavailable(text.into()));
         }
         let change = MemberChange::SetTenant { tenant: tenant.clone(), changes: changes.clone() };
+        self.bring_into_force(change, |tenants| {
+            changes.iter().all(|(name, value)| tenants.own_value(tenant.as_ref(), name) == *value)
+                && !tenants.is_spreading()
+        })
+        .await
+    }
+
+    /// Replaces the ingest settings of a tenant, or the default ones, by a text that the caller has checked. Returns when they are in force.
+    ///
+    /// # Errors
+    /// If they are not in force yet.
+    pub async fn set_ingest(&self, tenant: Option<TenantId>, text: &str) -> Result<(), Refusal> {
+        if self.0.neighbours.spoken().level() < LEVEL_OF_INGEST {
+            return Err(Refusal::Unavailable(
+                "ingest settings cannot be changed until all members run this version of saturn".into(),
+            ));
+        }
+        self.bring_into_force(MemberChange::SetIngest(tenant.clone(), text.to_owned()), |tenants| {
+            let record = tenant.as_ref().map_or(Some(&tenants.default), |tenant| tenants.records.get(tenant));
+            record.map_or("", |record| &record.ingest) == text
+        })
+        .await
+    }
+
+    async fn bring_into_force(
+        &self,
+        change: MemberChange,
+        is_done: impl Fn(&Tenants) -> bool,
+    ) -> Result<(), Refusal> {
+        let authority = self.authority()?;
         authority.change_members(change).await?;
         let began = Instant::now();
         while began.elapsed() < IN_FORCE_WITHIN {
             let placement = authority.placement.load();
-            let tenants = &placement.tenants;
-            let is_set =
-                |(name, value): (&String, &Option<u64>)| tenants.own_value(tenant.as_ref(), name) == *value;
-            if changes.iter().all(is_set) && !tenants.is_spreading() {
+            if is_done(&placement.tenants) {
                 tell(&authority, &placement, present(&authority, &self.0.neighbours, &placement)).await;
                 tokio::time::sleep(APPLIED_WITHIN).await;
                 return Ok(());

@@ -154,6 +154,7 @@ pub(super) async fn delete(api: &Api, args: &Delete) -> anyhow::Result<Exit> {
     if !unset.is_empty() {
         let _: TenantReport = api.operate(&path, &unset).await?;
     }
+    super::ingest(api, Some(name), Some(String::new())).await?;
     tell(&format!("{name} has nothing left. It stays suspended: saturnctl tenant resume {name}\n"));
     Ok(Exit::Success)
 }

@@ -93,7 +93,10 @@ impl Credentials {
     pub(super) async fn identify(&self, parts: &Parts) -> Result<Identified, ApiError> {
         let web = self.web.now();
         let is_open = web.is_open(self.allows_anonymous);
-        let Some(header) = parts.headers.get(AUTHORIZATION).map(|header| header.as_bytes()) else {
+        let foreign = foreign_key(parts).map(|key| format!("Bearer {key}"));
+        let header = parts.headers.get(AUTHORIZATION).map(|header| header.as_bytes());
+        let header = header.filter(|header| !is_open || !is_placeholder(header));
+        let Some(header) = foreign.as_ref().map(String::as_bytes).or(header) else {
             return Ok((self.without_header(&web, parts)?, None));
         };
         // Everybody knows the secret of clusters that have none.
@@ -214,6 +217,28 @@ fn check_token(web: &Web, shown: &Shown) -> Result<Option<Caller>, ApiError> {
         }
     }
     unknown.map_or(Ok(None), Err)
+}
+
+/// An API key in a place where the clients of InfluxDB, Grafana Cloud or Datadog put theirs.
+fn foreign_key(parts: &Parts) -> Option<String> {
+    let header = |name: &str| parts.headers.get(name)?.to_str().ok();
+    let in_header = header("authorization").and_then(|text| match text.split_once(' ')? {
+        ("Token", token) => token.rsplit(':').next(),
+        ("Bearer", token) => Some(token.split_once(':')?.1),
+        _ => None,
+    });
+    let query = parts.uri.query().filter(|_| parts.uri.path().ends_with("/write"));
+    let in_query = query.and_then(|query| query.split('&').find_map(|pair| pair.strip_prefix("p=")));
+    [in_header, header("dd-api-key"), in_query]
+        .into_iter()
+        .flatten()
+        .find(|key| saturn_cluster::is_key(key))
+        .map(str::to_owned)
+}
+
+/// What InfluxDB's clients send if nobody gave them credentials: any token, or `root:root`.
+fn is_placeholder(header: &[u8]) -> bool {
+    header.starts_with(b"Token") || header == b"Basic cm9vdDpyb290"
 }
 
 fn shown(header: &[u8]) -> Result<Shown, ApiError> {

@@ -16,6 +16,7 @@ use super::Alerting;
 use super::stored::{Dashboard, Event, GroupName, StoredGroup, What, desk_shard, key, read};
 use crate::archiving::{Archiving, Order, Release};
 use crate::ingest::delays::{self, Counts};
+use crate::ingest::owners;
 use crate::prometheus::answer::ApiError;
 use crate::quotas::{COMPARED_EVERY, Offer};
 
@@ -186,6 +187,9 @@ impl Alerting {
     }
 
     async fn answer(self: &Arc<Self>, shard: Option<ShardId>, question: &[u8]) -> Result<Bytes, String> {
+        if let Some(question) = question.strip_prefix(owners::MARK) {
+            return owners::answer(&self.ingest, shard, question).await;
+        }
         let question = serde_json::from_slice(question).map_err(|error| {
             format!("unknown question; a newer version of saturn may have asked it: {error}")
         })?;

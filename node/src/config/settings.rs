@@ -69,6 +69,7 @@ pub(super) const ARCHIVE_KEY_FILE: &str = "archive.key-file";
 pub(super) const ARCHIVE_RETENTION: &str = "archive.retention";
 pub(super) const ARCHIVE_CACHE: &str = "archive.cache";
 pub(super) const ARCHIVE_RELEASE_ABOVE: &str = "archive.release-above";
+pub(super) const SOURCES_FILE: &str = "sources.file";
 pub(super) const LOG_LEVEL: &str = "log.level";
 pub(super) const LOG_FORMAT: &str = "log.format";
 pub(super) const TRACING_ENDPOINT: &str = "tracing.endpoint";
@@ -560,6 +561,15 @@ pub(super) const SETTINGS: &[Setting] = &[
         default: "",
         help: "ADDRESS/BITS,... of the private networks to which notifications may go: tenants write the addresses. \
              Unset: all if --http.listen is a loopback address, otherwise none.",
+    },
+    Setting {
+        flag: SOURCES_FILE,
+        kind: Kind::Path,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "",
+        help: "YAML file with listeners for StatsD, Graphite, Influx and OTLP, and with topics of Kafka to read. Unset: there are none.",
     },
     Setting {
         flag: ARCHIVE_URL,

@@ -22,6 +22,7 @@ use saturn_proto::WireError;
 use saturn_proto::remote_write::SeriesContents;
 use saturn_replication::{LabelSource, RefusedNewSeries, ShardWrite, Tenant, WriteError};
 use saturn_ring::{Subset, Tenants};
+use serde::{Deserialize, Serialize};
 
 /// How many rejected series an answer names.
 const REJECTS_NAMED_MAX: usize = 10;
@@ -53,7 +54,7 @@ pub(crate) trait Series {
 }
 
 /// What became of a request.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Written {
     /// Samples that are durable on a quorum.
     pub(crate) samples: usize,
@@ -67,9 +68,20 @@ pub(crate) struct Written {
     pub(crate) rejects: Rejects,
     /// Invalid exemplars and metadata that were dropped. As in Prometheus, they do not make a request invalid.
     pub(crate) refused_notes: usize,
+    /// Samples that were left out on purpose: by a relabel rule, or as those of a standby.
+    pub(crate) dropped: usize,
 }
 
 impl Written {
+    /// Adds what became of another part of the request.
+    pub(crate) fn join(&mut self, other: Self) {
+        self.samples += other.samples;
+        self.histograms += other.histograms;
+        self.exemplars += other.exemplars;
+        self.refused_notes += other.refused_notes;
+        self.rejects.add_several(other.rejects.samples, &other.rejects.texts);
+    }
+
     /// Removes the new series that the replicas refused.
     fn refuse(&mut self, refused: &RefusedNewSeries) {
         let RefusedNewSeries { series, samples, example, reason, .. } = refused;
@@ -83,7 +95,7 @@ impl Written {
 }
 
 /// The invalid parts of a request: the first few with their names, the others as a count.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Rejects {
     pub(crate) samples: usize,
     pub(crate) series: usize,
@@ -222,14 +234,12 @@ impl<'a> Intake<'a> {
         request_bytes: usize,
     ) -> Self {
         let (limits, shards) = (&tenant.limits, &tenant.written);
-        let [past_ms, future_ms] = [limits.past_max, limits.future_max]
-            .map(|time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
         Self {
             tenant: &tenant.id,
             limits,
             fingerprints: known.of_request(),
             series_of_shard: request_bytes / SERIES_BYTES / shards.len() + 1,
-            timestamps: latest_ms.saturating_sub(past_ms).max(0)..=latest_ms.saturating_add(future_ms),
+            timestamps: allowed_times(limits, latest_ms),
             write_of_shard: vec![None; usize::from(shards.cluster_shards())],
             shards,
             writes: Vec::new(),
@@ -424,6 +434,13 @@ impl<'a> Intake<'a> {
     }
 }
 
+/// The times that samples may have.
+pub(crate) fn allowed_times(limits: &Limits, latest_ms: i64) -> RangeInclusive<i64> {
+    let [past_ms, future_ms] =
+        [limits.past_max, limits.future_max].map(|time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
+    latest_ms.saturating_sub(past_ms).max(0)..=latest_ms.saturating_add(future_ms)
+}
+
 /// The series as its sender wrote it, valid or not, shortened.
 fn name_series(labels: &[(&str, &str)]) -> String {
     let pairs: Vec<String> =
@@ -438,7 +455,16 @@ fn name_series(labels: &[(&str, &str)]) -> String {
 }
 
 impl Rejects {
-    fn add(&mut self, samples: usize, text: impl FnOnce() -> String) {
+    /// Adds samples that each count as a series, with the texts of some.
+    pub(crate) fn add_several(&mut self, samples: usize, texts: &[String]) {
+        let named = texts.len().min(REJECTS_NAMED_MAX.saturating_sub(self.texts.len()));
+        self.texts.extend_from_slice(&texts[..named]);
+        self.named += named;
+        self.series += samples;
+        self.samples += samples;
+    }
+
+    pub(crate) fn add(&mut self, samples: usize, text: impl FnOnce() -> String) {
         self.series += 1;
         self.samples += samples;
         if self.texts.len() < REJECTS_NAMED_MAX {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
@@ -47,6 +48,14 @@ pub(crate) struct WriteMetrics {
     writes: Family<OutcomeLabel, Counter>,
     written_samples: Counter,
     rejected_samples: Counter,
+    dropped_samples: Counter,
+    /// Texts, events and missing values.
+    pub(super) ignored_values: Counter,
+    pub(super) ha_failovers: Counter,
+    pub(super) lost_datagrams: Counter,
+    pub(super) kafka_failures: Counter,
+    /// By topic and partition.
+    pub(super) kafka_lag: Family<[(&'static str, String); 2], Gauge>,
     written_exemplars: Counter,
     written_metadata: Counter,
     refused_notes: Counter,
@@ -80,6 +89,12 @@ impl WriteMetrics {
             writes: Family::default(),
             written_samples: Counter::default(),
             rejected_samples: Counter::default(),
+            dropped_samples: Counter::default(),
+            ignored_values: Counter::default(),
+            ha_failovers: Counter::default(),
+            lost_datagrams: Counter::default(),
+            kafka_failures: Counter::default(),
+            kafka_lag: Family::default(),
             written_exemplars: Counter::default(),
             written_metadata: Counter::default(),
             refused_notes: Counter::default(),
@@ -92,9 +107,39 @@ impl WriteMetrics {
         registry.register("written_samples", "Samples acknowledged", samples);
         let samples = metrics.rejected_samples.clone();
         registry.register("rejected_samples", "Samples rejected as invalid", samples);
+        registry.register(
+            "kafka_lag_records",
+            "Records of a partition that this node has yet to read",
+            metrics.kafka_lag.clone(),
+        );
         let mut counter = |name: &str, help: &str, counter: &Counter| {
             registry.register(name, help, counter.clone());
         };
+        counter(
+            "dropped_samples",
+            "Samples that relabel rules dropped, or that came from the standby of an HA pair",
+            &metrics.dropped_samples,
+        );
+        counter(
+            "ignored_values",
+            "Strings, events and missing values, which are no samples",
+            &metrics.ignored_values,
+        );
+        counter(
+            "ha_failovers",
+            "Times that the other replica of an HA pair took over",
+            &metrics.ha_failovers,
+        );
+        counter(
+            "lost_datagrams",
+            "Datagrams that the kernel dropped because a listener was behind",
+            &metrics.lost_datagrams,
+        );
+        counter(
+            "kafka_failures",
+            "Failures to read from Kafka; the node connects again",
+            &metrics.kafka_failures,
+        );
         counter("written_exemplars", "Exemplars acknowledged", &metrics.written_exemplars);
         counter("written_metadata", "Metadata entries acknowledged", &metrics.written_metadata);
         counter(
@@ -134,6 +179,7 @@ impl WriteMetrics {
     pub(crate) fn count_samples(&self, written: &Written) {
         self.written_samples.inc_by(written.samples as u64);
         self.rejected_samples.inc_by(written.rejects.samples as u64);
+        self.dropped_samples.inc_by(written.dropped as u64);
         self.written_exemplars.inc_by(written.exemplars as u64);
         self.written_metadata.inc_by(written.metadata as u64);
         self.refused_notes.inc_by(written.refused_notes as u64);

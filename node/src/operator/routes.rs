@@ -57,6 +57,8 @@ pub(crate) fn status(operator: Operator) -> Router {
 /// Changes of the cluster.
 pub(crate) fn changes(operator: Operator) -> Router {
     let routes = Router::new()
+        .route("/api/v1/admin/ingest", get(tenants::ingest).post(tenants::set_ingest))
+        .route("/api/v1/admin/ingest/{name}", get(tenants::ingest).post(tenants::set_ingest))
         .route("/api/v1/admin/tenants", get(tenants::list).post(tenants::change))
         .route("/api/v1/admin/tenants/{name}", get(tenants::show).post(tenants::change))
         .route("/api/v1/admin/keys", get(keys::list).post(keys::create))

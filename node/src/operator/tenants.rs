@@ -8,6 +8,7 @@ use saturn_model::TenantId;
 use saturn_ring::{FOR_EVER, TenantChanges, TenantSetting, UNLIMITED, Unit};
 
 use super::Operator;
+use crate::ingest::settings;
 use crate::prometheus::answer::{ApiError, Warnings, success_of};
 use crate::prometheus::params::Params;
 
@@ -39,6 +40,29 @@ pub(crate) async fn change(
     }
     cluster.set_tenant(tenant.clone(), changes).await?;
     Ok(success_of(&cluster.tenant(tenant.as_ref())?, &Warnings::default()))
+}
+
+/// `GET /api/v1/admin/ingest[/NAME]`: the ingest settings in force, as their text.
+pub(crate) async fn ingest(
+    State(operator): State<Operator>,
+    path: RawPathParams,
+) -> Result<Response, ApiError> {
+    let tenants = operator.now.serving()?.coordinator.tenants();
+    Ok(success_of(&tenants.ingest(tenant_in(&path)?.as_ref()), &Warnings::default()))
+}
+
+/// `POST` to the same: `text` replaces them, and `reset=true` removes them.
+pub(crate) async fn set_ingest(
+    State(operator): State<Operator>,
+    path: RawPathParams,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let text = params.get("text").or((params.get("reset") == Some("true")).then_some(""));
+    let text = text
+        .ok_or_else(|| ApiError::bad_data("the request changes nothing: expected text=YAML or reset=true"))?;
+    settings::parse(text).map_err(ApiError::bad_data)?;
+    operator.now.cluster()?.set_ingest(tenant_in(&path)?, text).await?;
+    ingest(State(operator), path).await
 }
 
 /// What a request changes: `set=NAME=VALUE` and `unset=NAME`. `named` finds a setting.

@@ -118,6 +118,8 @@ pub enum MemberChange {
     ChangeKey(String, KeyChange),
     /// The cluster keeps another number of replicas from now on. Shards follow one by one.
     Replicate(u8),
+    /// New ingest settings of a tenant, or of all that have none.
+    SetIngest(Option<TenantId>, String),
 }
 
 /// How many replicas a cluster can keep. An even number tolerates no more failures than the odd one below it.
@@ -275,6 +277,7 @@ impl ClusterMeta {
                 Some("the cluster now decides the tenant settings".into())
             }
             MemberChange::SetTenant { tenant, changes } => tenants.set(tenant.as_ref(), &changes, version),
+            MemberChange::SetIngest(tenant, text) => tenants.set_ingest(tenant.as_ref(), text),
             MemberChange::UseSpreads(widened) => tenants.use_spreads(widened, at_ms),
             MemberChange::NarrowReads => tenants.narrow(at_ms),
             _ => None,

@@ -394,6 +394,9 @@ pub struct TenantRecord {
     pub settings: BTreeMap<String, u64>,
     /// Its number of shards; `None`: the default.
     pub spread: Option<TenantSpread>,
+    /// Its ingest settings as YAML: relabel rules and the like. Empty: those of the default.
+    #[serde(default)]
+    pub ingest: String,
 }
 
 /// The current and the wanted number of shards of a tenant.
@@ -472,6 +475,24 @@ impl Tenants {
         record.settings.get(name).copied()
     }
 
+    /// The ingest settings of a tenant, or the default ones.
+    pub fn ingest(&self, tenant: Option<&TenantId>) -> &str {
+        let own = tenant.and_then(|tenant| self.records.get(tenant)).filter(|own| !own.ingest.is_empty());
+        &own.unwrap_or(&self.default).ingest
+    }
+
+    /// Replaces them. Returns a description of the change, if there was one.
+    pub(crate) fn set_ingest(&mut self, tenant: Option<&TenantId>, text: String) -> Option<String> {
+        let record = match tenant {
+            Some(tenant) => self.records.entry(tenant.clone()).or_default(),
+            None => &mut self.default,
+        };
+        let is_new = record.ingest != text;
+        record.ingest = text;
+        self.records.retain(|_, record| *record != TenantRecord::default());
+        is_new.then(|| format!("{}: new ingest settings", whose(tenant)))
+    }
+
     /// Over how many shards a tenant is spread now.
     pub fn spread(&self, tenant: &TenantId) -> Spread {
         let own = self.records.get(tenant).and_then(|record| record.spread);
@@ -548,7 +569,7 @@ impl Tenants {
             (None, Some(value)) => format!("{name}={value}"),
             (_, None) => format!("{name} back to the default"),
         });
-        let whose = tenant.map_or_else(|| "all tenants".to_owned(), |tenant| format!("tenant {tenant}"));
+        let whose = whose(tenant);
         Some(format!("{whose}: {}", words.collect::<Vec<_>>().join(", ")))
     }
 
@@ -653,6 +674,10 @@ impl Tenants {
             due.len()
         ))
     }
+}
+
+fn whose(tenant: Option<&TenantId>) -> String {
+    tenant.map_or_else(|| "all tenants".to_owned(), |tenant| format!("tenant {tenant}"))
 }
 
 /// The wider one of two numbers of shards, of which 0 means all.

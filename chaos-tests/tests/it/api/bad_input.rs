@@ -35,7 +35,7 @@ async fn bodies_that_are_no_remote_write_are_refused() -> Result<()> {
     {
         expect_status(content_type, &write_with_header(&endpoint, "Content-Type", content_type).await?, 415)?;
     }
-    for encoding in ["gzip", "zstd", "identity"] {
+    for encoding in ["gzip", "br", "identity"] {
         expect_status(encoding, &write_with_header(&endpoint, "Content-Encoding", encoding).await?, 415)?;
     }
     expect_status("a valid request", &write_with_header(&endpoint, "", "").await?, 204)?;

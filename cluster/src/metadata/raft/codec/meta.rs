@@ -145,6 +145,10 @@ fn cluster_message(command: &ClusterCommand) -> ClusterMessage {
             Change::SetTenant(SetTenant { tenant, values, unset })
         }
         MemberChange::UseSpreads(version) => Change::UseSpreads(*version),
+        MemberChange::SetIngest(tenant, text) => Change::SetIngest(cluster_command::SetIngest {
+            tenant: tenant.as_ref().map(ToString::to_string).unwrap_or_default(),
+            text: text.clone(),
+        }),
         MemberChange::NarrowReads => Change::NarrowReads(true),
         MemberChange::ChangeKey(id, change) => Change::ChangeKey(keys::change_message(id, change)),
         MemberChange::Replicate(factor) => Change::Replicate(u32::from(*factor)),
@@ -178,6 +182,7 @@ fn cluster_command(message: ClusterMessage) -> Result<ClusterCommand> {
             MemberChange::SetTenant { tenant: tenant_if(&set.tenant)?, changes }
         }
         Some(Change::UseSpreads(version)) => MemberChange::UseSpreads(version),
+        Some(Change::SetIngest(set)) => MemberChange::SetIngest(tenant_if(&set.tenant)?, set.text),
         Some(Change::NarrowReads(_)) => MemberChange::NarrowReads,
         Some(Change::ChangeKey(message)) => {
             let (id, change) = keys::change(message)?;
@@ -293,6 +298,7 @@ fn tenants_message(tenants: &Tenants) -> meta::Tenants {
     let record = |record: &TenantRecord| meta::TenantRecord {
         settings: record.settings.clone().into_iter().collect(),
         spread: record.spread.as_ref().map(spread),
+        ingest: record.ingest.clone(),
     };
     meta::Tenants {
         unnamed: tenants.unnamed.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -311,7 +317,7 @@ fn tenants(message: meta::Tenants) -> Result<Tenants> {
     };
     let record = |record: meta::TenantRecord| {
         let spread = record.spread.map(spread).transpose()?;
-        Ok(TenantRecord { settings: record.settings.into_iter().collect(), spread })
+        Ok(TenantRecord { settings: record.settings.into_iter().collect(), spread, ingest: record.ingest })
     };
     let own = |(name, own): (String, meta::TenantRecord)| {
         Ok((TenantId::new(&name).map_err(invalid)?, record(own)?))

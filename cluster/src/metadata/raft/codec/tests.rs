@@ -75,7 +75,7 @@ fn tenants() -> Tenants {
     let (demo, settings) =
         (TenantId::new("demo").expect("valid"), [("retention".to_owned(), u64::MAX)].into());
     let spread = TenantSpread { wanted: None, now: Spread { written: 8, read: 0 }, narrowed_ms: 5 };
-    let default = TenantRecord { settings, spread: Some(TenantSpread::new(0, 0)) };
+    let default = TenantRecord { settings, spread: Some(TenantSpread::new(0, 0)), ..TenantRecord::default() };
     let own = TenantRecord { spread: Some(spread), ..TenantRecord::default() };
     Tenants { unnamed: Some(demo.clone()), default, records: [(demo, own)].into(), widened: 7, required: 6 }
 }

@@ -1,222 +1,42 @@
-//! `POST /api/v1/write` and `/api/v1/push`: remote-write 1.0 and 2.0.
+//! Remote-write whose series are stored as they are. That is most of all samples, so nothing of the request is copied.
 
 use std::collections::HashSet;
-use std::pin::pin;
-use std::sync::Arc;
-use std::task::Poll;
 
-use axum::body::Body;
-use axum::extract::State;
-use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
-use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
-use futures::poll;
 use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, TakenMemory, TimestampMs};
+use saturn_proto::WireError;
 use saturn_proto::remote_write::{SeriesContents, TimeSeries, walk_metadata, walk_request};
 use saturn_proto::remote_write2::{Symbols, TimeSeries2, walk_request2};
-use saturn_proto::{WireError, snappy};
-use saturn_query_frontend::{LineIsFull, Place, Standing};
+use saturn_proto::senders::{Format, Settings};
 use saturn_replication::LabelSource;
-use tokio::sync::oneshot;
 
-use super::Ingest;
-use super::intake::{Batches, Intake, Series, Written};
-use super::metrics::WriteOutcome;
-use crate::access::caller::Caller;
-use crate::access::door::{BodyError, read_body};
-use crate::access::tenant::Tenant;
-use crate::life::Serving;
-use crate::prometheus::answer::{ApiError, some_seconds};
-use crate::quotas::{Bill, Good, OverQuota};
-
-/// What was written of a request of 2.0: samples, histograms, exemplars.
-const WRITTEN_HEADERS: [&str; 3] = [
-    "x-prometheus-remote-write-samples-written",
-    "x-prometheus-remote-write-histograms-written",
-    "x-prometheus-remote-write-exemplars-written",
-];
+use super::intake::{Batches, Intake, Series};
 
 /// What a body is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Protocol {
+pub(super) enum Protocol {
     /// Remote-write 1.0.
     One,
     /// Remote-write 2.0.
     Two,
 }
 
-/// A refusal as senders expect it: plain text.
-struct Refused {
-    status: StatusCode,
-    text: String,
-    /// When to come back, if that is known.
-    wait_seconds: Option<u64>,
-    outcome: WriteOutcome,
-}
-
-impl Refused {
-    fn new(status: StatusCode, text: impl Into<String>) -> Self {
-        let outcome =
-            if status.is_server_error() { WriteOutcome::Unavailable } else { WriteOutcome::Invalid };
-        Self { status, text: text.into(), wait_seconds: None, outcome }
-    }
-
-    /// Prometheus drops what gets a 429, unless it is told to repeat that, and always repeats what gets a 503.
-    fn over_quota(error: &OverQuota, tenant: &saturn_replication::Tenant) -> Self {
-        let is_delayed = tenant.delays_writes;
-        let status = if is_delayed { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::TOO_MANY_REQUESTS };
-        let wait_seconds = Some(error.wait_seconds);
-        Self { wait_seconds, outcome: WriteOutcome::OverLimit, ..Self::new(status, error.to_string()) }
-    }
-}
-
-impl From<ApiError> for Refused {
-    fn from(error: ApiError) -> Self {
-        let (status, text) = error.into_plain();
-        Self::new(status, text)
-    }
-}
-
-/// Answers 204 when every sample is durable on a quorum; see the module `intake`.
-pub(crate) async fn write(
-    State(ingest): State<Ingest>,
-    tenant: Result<Tenant, ApiError>,
-    caller: Caller,
-    headers: HeaderMap,
-    body: Body,
-) -> Response {
-    let counting = ingest.metrics.begin();
-    let protocol = check_content_type(&headers);
-    let is_2 = matches!(protocol, Ok(Protocol::Two));
-    let answer = match tenant {
-        Ok(Tenant(tenant)) => handle(&ingest, (tenant, caller), protocol, &headers, body).await,
-        Err(error) => Err(error.into()),
-    };
-    let outcome = match &answer {
-        Ok(written) if written.rejects.series == 0 => WriteOutcome::Stored,
-        Ok(_) => WriteOutcome::PartlyInvalid,
-        Err(refused) => refused.outcome,
-    };
-    counting.end(outcome);
-    let counts = match &answer {
-        Ok(written) => {
-            [written.samples.saturating_sub(written.histograms), written.histograms, written.exemplars]
-        }
-        Err(_) => [0; 3],
-    };
-    let mut response = respond(&ingest, answer);
-    if is_2 {
-        for (name, count) in WRITTEN_HEADERS.into_iter().zip(counts) {
-            response.headers_mut().insert(name, HeaderValue::from(count as u64));
-        }
-    }
-    response
-}
-
-fn respond(ingest: &Ingest, answer: Result<Written, Refused>) -> Response {
-    match answer {
-        Ok(written) => {
-            ingest.metrics.count_samples(&written);
-            if written.rejects.series == 0 {
-                StatusCode::NO_CONTENT.into_response()
-            } else {
-                (StatusCode::BAD_REQUEST, written.rejects.describe()).into_response()
-            }
-        }
-        Err(Refused { status, text, wait_seconds, .. }) => {
-            let is_overload = status == StatusCode::SERVICE_UNAVAILABLE;
-            let wait_seconds = wait_seconds.or_else(|| is_overload.then(some_seconds));
-            let mut response = (status, text + "\n").into_response();
-            let header = wait_seconds.map(|seconds| (RETRY_AFTER, HeaderValue::from(seconds)));
-            response.headers_mut().extend(header);
-            response
-        }
-    }
-}
-
-async fn handle(
-    ingest: &Ingest,
-    (tenant, caller): (Arc<saturn_replication::Tenant>, Caller),
-    protocol: Result<Protocol, Refused>,
-    headers: &HeaderMap,
-    body: Body,
-) -> Result<Written, Refused> {
-    let protocol = protocol?;
-    check_content_encoding(headers)?;
-    let serving = ingest.now.serving().map_err(ApiError::from)?;
-    let bill = Bill::new(&tenant, &caller, Good::Samples);
-    let admitted = ingest.quotas.admit(&bill).and_then(|()| ingest.quotas.check_stored(&tenant));
-    admitted.map_err(|error| Refused::over_quota(&error, &tenant))?;
-    let standing =
-        Standing { tenant: tenant.id.clone(), is_critical: caller.is_critical(), running_max: usize::MAX };
-    // What is too much is refused before it is read.
-    ingest.gate.check(&standing).map_err(refuse_excess)?;
-    let read = read_body(body, tenant.limits.write_body_bytes_max, &ingest.memory).await;
-    let (body, memory) = read.map_err(refuse_body)?;
-    let decoded_max = tenant.limits.write_decoded_bytes_max;
-    let decoded = snappy::claimed_len(&body, decoded_max).map_err(refuse_wire)?;
-    // The batches take about half as much again.
-    memory.grow(decoded + decoded / 2).map_err(|error| refuse_body(error.into()))?;
-    let place = ingest.gate.place(standing);
-    let (_caller, caller_is_gone) = oneshot::channel::<()>();
-    let work = ingest.clone();
-    // A place is taken where the work is done: it must not be idle until a thread that reads requests has time.
-    let storing = async move {
-        let place = tokio::select! {
-            place = place => place.map_err(refuse_excess)?,
-            _ = caller_is_gone => return Err(Refused::new(StatusCode::SERVICE_UNAVAILABLE, "the sender is gone")),
+impl Protocol {
+    /// That of a request, if the tenant's settings change nothing of it.
+    pub(super) fn of(format: &Format, settings: &Settings, request: &[u8]) -> Option<Self> {
+        let protocol = match format {
+            Format::RemoteWrite => Self::One,
+            Format::RemoteWrite2 if !settings.created_timestamp_zero_ingestion => Self::Two,
+            _ => return None,
         };
-        // Whatever was begun comes first: a write takes long until it is in the log, and its sender waits.
-        tokio::task::yield_now().await;
-        store(work, serving, (tenant, bill), (protocol, body, memory), place).await
-    };
-    ingest.work.spawn(storing).await.map_err(|error| {
-        Refused::new(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot store the request: {error}"))
-    })?
-}
-
-/// Stores a request that was read, for whoever pays the bill.
-async fn store(
-    ingest: Ingest,
-    serving: Arc<Serving>,
-    (tenant, bill): (Arc<saturn_replication::Tenant>, Bill),
-    (protocol, body, memory): (Protocol, Bytes, TakenMemory),
-    place: Place,
-) -> Result<Written, Refused> {
-    let _under_way = serving.cluster.client_write();
-    // The order matters: cached series must not be judged by older limits.
-    let known = ingest.known.fingerprints(&serving.coordinator.tenants());
-    let tenant = serving.coordinator.tenant(&tenant.id);
-    let known = known.of_tenant(&tenant.id);
-    let latest_ms = ingest.clock.latest_ms();
-    let request = snappy::decompress(&body, tenant.limits.write_decoded_bytes_max).map_err(refuse_wire)?;
-    drop(body);
-    let intake = Intake::new(&tenant, &known, latest_ms, request.len());
-    let (batches, labels) = decode(protocol, request, intake, memory).map_err(refuse_wire)?;
-    let now_ms = ingest.clock.now_ms();
-    if let Some(newest) = batches.newest() {
-        ingest.metrics.count_age(now_ms.saturating_sub(newest.0));
+        let pairs = &settings.ha_pairs;
+        let may_be_of_pair =
+            pairs.enabled && memchr::memmem::find(request, pairs.replica_label.as_bytes()).is_some();
+        (settings.metric_relabel_configs.is_empty() && !may_be_of_pair).then_some(protocol)
     }
-    ingest.delays.count(&tenant.id, &batches, now_ms);
-    let mut writing = pin!(batches.write(&serving.coordinator, Arc::new(labels)));
-    let begun = poll!(&mut writing);
-    // The rest is waiting.
-    drop(place);
-    let stored = match begun {
-        Poll::Ready(stored) => stored,
-        Poll::Pending => writing.await,
-    };
-    let (written, refused) =
-        stored.map_err(|error| Refused::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
-    // Only now: a sender must not pay for what it has to repeat.
-    ingest.quotas.charge(&bill, written.samples);
-    ingest.quotas.count_refused_series(&tenant.id, &refused);
-    Ok(written)
 }
 
 /// Finds the labels of a request's series again in its bytes when a replica wants them.
-struct RequestLabels {
+pub(super) struct RequestLabels {
     request: Vec<u8>,
     /// Of a request of 2.0.
     symbols: Option<Symbols>,
@@ -246,7 +66,7 @@ impl LabelSource for RequestLabels {
 
 /// Gives every series of the request to the intake. `memory` holds the request for as long as any replica may ask for
 /// labels.
-fn decode(
+pub(super) fn decode(
     protocol: Protocol,
     request: Vec<u8>,
     mut intake: Intake<'_>,
@@ -374,70 +194,10 @@ impl Series for Resolved<'_> {
     }
 }
 
-/// A request over a limit is refused for good. After all other errors the sender should try again.
-fn refuse_body(error: BodyError) -> Refused {
-    match error {
-        BodyError::TooLarge { .. } => Refused::new(
-            StatusCode::PAYLOAD_TOO_LARGE,
-            format!("{error} (tenant setting write_body_bytes_max)"),
-        ),
-        _ => Refused::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-    }
-}
-
-fn refuse_excess(full: LineIsFull) -> Refused {
-    Refused::new(
-        StatusCode::SERVICE_UNAVAILABLE,
-        format!("this node has too much to do: {full}; try again later"),
-    )
-}
-
-fn refuse_wire(error: WireError) -> Refused {
-    match error {
-        WireError::TooLarge { .. } => Refused::new(
-            StatusCode::PAYLOAD_TOO_LARGE,
-            format!("{error} (tenant setting write_decoded_bytes_max)"),
-        ),
-        WireError::Malformed { .. } | WireError::Invalid(_) => {
-            Refused::new(StatusCode::BAD_REQUEST, error.to_string())
-        }
-    }
-}
-
-/// `application/x-protobuf`, with or without the name of its message; without, it is that of 1.0.
-fn check_content_type(headers: &HeaderMap) -> Result<Protocol, Refused> {
-    let Some(value) = headers.get(CONTENT_TYPE) else { return Ok(Protocol::One) };
-    let text = value.to_str().unwrap_or_default().to_ascii_lowercase();
-    let mut parts = text.split(';').map(str::trim);
-    let media_type = parts.next().unwrap_or_default();
-    let protocol = match (media_type, parts.next(), parts.next()) {
-        ("application/x-protobuf", None | Some("proto=prometheus.writerequest"), None) => Some(Protocol::One),
-        ("application/x-protobuf", Some("proto=io.prometheus.write.v2.request"), None) => Some(Protocol::Two),
-        _ => None,
-    };
-    protocol.ok_or_else(|| {
-        let text = format!(
-            "content type {value:?} is not supported: expected application/x-protobuf \
-             (prometheus.WriteRequest or io.prometheus.write.v2.Request)"
-        );
-        Refused::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
-    })
-}
-
-fn check_content_encoding(headers: &HeaderMap) -> Result<(), Refused> {
-    match headers.get(CONTENT_ENCODING) {
-        None => Ok(()),
-        Some(value) if value.as_bytes().eq_ignore_ascii_case(b"snappy") => Ok(()),
-        Some(value) => {
-            let text = format!("content encoding {value:?} is not supported: expected snappy (block format)");
-            Err(Refused::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text))
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ingest::intake::Written;
     use saturn_model::{Fingerprint, FingerprintCache, Limits, Memory, MetricMetadata, TenantId};
     use saturn_proto::remote_write::put_time_series;
     use saturn_proto::varint::put_varint;

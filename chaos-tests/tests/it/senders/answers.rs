@@ -1,0 +1,181 @@
+//! What senders are told, and what a tenant's settings do to their samples.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use saturn_chaos_tests::remote_write::{Series, encode};
+use saturn_chaos_tests::{Reply, now_ms};
+use serde_json::{Value, json};
+
+use super::{JSON, cluster_with, post, set_ingest, shows};
+
+/// For each protocol: a path, a body with a good and a bad part, the status, what the answer names, and the series that is stored.
+fn mixed() -> [(&'static str, String, u16, &'static str, &'static str); 8] {
+    let gauge = |name| json!({"name": name, "gauge": {"dataPoints": [{"timeUnixNano": now_ms() * 1_000_000, "asInt": 1}]}});
+    let otlp = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [gauge("?"), gauge("otlp")]}]}]});
+    let collectd = json!([7, {"values": [1], "dstypes": ["gauge"], "dsnames": ["value"], "host": "h", "plugin": "a", "type": "a"}]);
+    let plain = json!({"host_id": "h", "metrics": [{"name": "x", "value": "high"}, {"name": "cpu.usage", "value": 1, "tags": {"core": 0}}]});
+    [
+        ("/otlp/v1/metrics", otlp.to_string(), 200, "no usable character", "otlp"),
+        (
+            "/write",
+            "bad\none value=1".into(),
+            400,
+            r#"{"error":"partial write: unable to parse 'bad': missing fields"#,
+            "one",
+        ),
+        ("/api/v2/write", "bad\ntwo value=1".into(), 400, r#""code":"invalid""#, "two"),
+        ("/api/v1/import/prometheus?extra_label=a=b", "bad\ntext 1".into(), 400, "'bad'", "text{a='b'}"),
+        (
+            "/metrics/job/j",
+            "old 1 5\npushed{job=\"k\"} 1".into(),
+            400,
+            "must not have timestamps",
+            "pushed{job='j'}",
+        ),
+        ("/collectd", collectd.to_string(), 400, "list[0]", "collectd_a"),
+        (
+            "/datadog/api/v2/series",
+            r#"{"series": [{}, {"metric": "dog", "points": [{"value": 1}]}]}"#.into(),
+            202,
+            "series[0]",
+            "dog",
+        ),
+        (
+            "/api/v1/metrics",
+            plain.to_string(),
+            202,
+            "metrics[0]: the value",
+            "cpu_usage{host_id='h', core='0'}",
+        ),
+    ]
+}
+
+fn expect(reply: &Reply, status: u16, named: &str) -> Result<()> {
+    ensure!(reply.status == status && reply.text.contains(named), "{reply:?} instead of {status} {named}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn valid_parts_are_stored_and_what_may_pass_is_to_come_again() -> Result<()> {
+    let mut cluster = cluster_with(&[json!({}), json!({}), json!({})]).await?;
+    let shop = cluster.endpoint(0, "shop");
+    for (path, body, status, named, series) in mixed() {
+        expect(&post(&shop, path, JSON, body).await?, status, named)?;
+        shows(&shop, series, "1").await?;
+    }
+    let request = zstd::encode_all(&*encode(&[Series::new(&[("__name__", "zstd")], &[(now_ms(), 1.0)])]), 1)?;
+    expect(&post(&shop, "/api/v1/write", &[("content-encoding", "zstd")], request).await?, 204, "")?;
+    shows(&shop, "zstd", "1").await?;
+    // A series with the name `agent` and one point 1.0, as Datadog's agent writes it.
+    let payload = [&b"\x0a\x12\x12\x05agent\x22\x09\x09"[..], &1_f64.to_le_bytes()].concat();
+    expect(
+        &post(&shop, "/datadog/api/v2/series", &[("content-type", "application/x-protobuf")], payload)
+            .await?,
+        202,
+        "[]",
+    )?;
+    shows(&shop, "agent", "1").await?;
+
+    cluster.kill9(1)?;
+    cluster.kill9(2)?;
+    for (path, body, ..) in mixed() {
+        let reply = post(&shop, path, JSON, body).await?;
+        ensure!(reply.status == 503 && reply.retry_after.is_some(), "{path}: {reply:?}");
+    }
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn bombs_are_refused_quickly_and_by_name() -> Result<()> {
+    let cluster = cluster_with(&[json!({})]).await?;
+    let fields: Vec<String> = (0..9000).map(|number| format!("f{number}=1")).collect();
+    let nested = r#"{"resourceMetrics":{"resource":{"attributes":{"value":"#.to_owned()
+        + &r#"{"arrayValue":{"values":"#.repeat(100_000);
+    let mut bombs = vec![
+        (
+            "/write",
+            format!("m,t={} {}", "x".repeat(1 << 20), fields.join(",")),
+            413,
+            "all labels written out",
+        ),
+        ("/write", "x\n".repeat(10 << 20), 400, "giving up after"),
+        (
+            "/api/v1/import/prometheus",
+            format!("m{{{}}} 1", "a=\"\",".repeat(4 << 20)),
+            400,
+            "too many labels",
+        ),
+        ("/v1/metrics", nested, 400, "recursion limit"),
+    ];
+    bombs.extend(mixed().map(|(path, ..)| (path, " ".repeat(33 << 20), 413, "write_decoded_bytes_max")));
+    for (path, body, status, named) in bombs {
+        let (body, started) = (zstd::encode_all(body.as_bytes(), 1)?, Instant::now());
+        expect(
+            &post(&cluster.endpoint(0, "shop"), path, &[JSON[0], ("content-encoding", "zstd")], body).await?,
+            status,
+            named,
+        )?;
+        println!("{path}, {named}: {:.0?}", started.elapsed());
+        ensure!(started.elapsed() < Duration::from_secs(5), "{path}, {named}: it took too long");
+    }
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn settings_change_the_samples_of_their_tenant_only() -> Result<()> {
+    let mut cluster = cluster_with(&[json!({})]).await?;
+    let refused = format!(
+        "{:?}",
+        set_ingest(&cluster, "shop", "metric_relabel_configs:\n  - {action: hashmod, target_label: a}")
+    );
+    ensure!(refused.contains("hashmod needs a modulus"), "{refused}");
+    let settings = r"created_timestamp_zero_ingestion: true
+influx: {db_label: db}
+metric_relabel_configs:
+  - {source_labels: [__name__], regex: 'debug_.*', action: drop}
+  - {source_labels: [__original_name__], regex: 'servers\.(.+)\.load', target_label: host}
+  - {source_labels: [host], regex: .+, target_label: __name__, replacement: load}
+";
+    set_ingest(&cluster, "shop", settings)?;
+    cluster.kill9(0)?;
+    cluster.restart(0).await?;
+    ensure!(
+        cluster.saturnctl(0, &["tenant", "ingest", "--tenant", "shop"])? == settings,
+        "the settings are gone"
+    );
+    let (now, open_metrics) = (now_ms() / 1000 - 1, [("content-type", "application/openmetrics-text")]);
+    for (tenant, names, labels) in [
+        ("shop", json!(["c_total", "kept", "load"]), json!(["__name__", "db", "host"])),
+        ("other", json!(["c_total", "debug_x", "kept", "servers_web_1_load"]), json!(["__name__"])),
+    ] {
+        let endpoint = cluster.endpoint(0, tenant);
+        expect(
+            &endpoint
+                .write(
+                    &["debug_x", "kept"].map(|name| Series::new(&[("__name__", name)], &[(now_ms(), 1.0)])),
+                )
+                .await?,
+            204,
+            "",
+        )?;
+        expect(&post(&endpoint, "/write?db=d", &[], "servers.web-1.load value=2").await?, 204, "")?;
+        let counter = format!("# TYPE c counter\nc_total 5 {now}\nc_created {}\n", now - 20);
+        expect(&post(&endpoint, "/api/v1/import/prometheus", &open_metrics, counter).await?, 204, "")?;
+        let found: [Value; 2] = [
+            endpoint.data("/api/v1/label/__name__/values", &[]).await?,
+            endpoint.data("/api/v1/labels", &[]).await?,
+        ];
+        ensure!(found == [names, labels], "{tenant}: {found:?}");
+    }
+    let shop = cluster.endpoint(0, "shop");
+    shows(&shop, "load{host='web-1', db='d'}", "2").await?;
+    shows(&shop, &format!("increase(c_total[1m] @ {now})"), "5").await?;
+    ensure!(
+        cluster
+            .saturnctl(0, &["tenant", "ingest", "--tenant", "shop", "--reset"])?
+            .contains("Nothing is set"),
+        "they stay"
+    );
+    cluster.finish().await
+}

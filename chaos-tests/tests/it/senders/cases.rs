@@ -1,0 +1,183 @@
+//! The tables of cases, straight against the decoders; and the same bytes, damaged.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result, ensure};
+use saturn_model::Memory;
+use saturn_proto::relabel::{LabelMap, Rule, relabel};
+use saturn_proto::senders::{Dialect, Encoding, Format, Points, Statsd, Syntax, fuzz};
+use serde_json::{Value, json};
+
+use super::expected::{Look, bytes, compare, files, items, otlp_settings, read, room, samples, text};
+use crate::faults::crash::Random;
+
+/// Names all cases of a table that fail.
+fn each_case(file: &str, check: impl Fn(&Value) -> Result<()>) -> Result<()> {
+    let cases = read(file)?;
+    let failed: Vec<_> = items(&cases)
+        .iter()
+        .filter_map(|case| Some(format!("{} {}: {:#}", case["name"], case["line"], check(case).err()?)))
+        .collect();
+    ensure!(items(&cases).len() > 20 && failed.is_empty(), "{}", failed.join("\n"));
+    Ok(())
+}
+
+fn check(points: &Points, wanted: &Value, refused: usize) -> Result<()> {
+    ensure!(points.refusals.count == refused, "{:?}", points.refusals);
+    let found: BTreeMap<_, _> = points
+        .metadata
+        .iter()
+        .map(|(name, said)| (name, [said.kind.to_string(), said.help.clone(), said.unit.clone()]))
+        .collect();
+    for (name, said) in wanted["metadata"].as_object().into_iter().flatten() {
+        let is_stored = items(&wanted["stored"])
+            .iter()
+            .any(|sample| text(&sample["labels"]["__name__"]).starts_with(name));
+        ensure!(
+            !is_stored
+                || found
+                    .get(name)
+                    .is_some_and(|found| *found == ["type", "help", "unit"].map(|key| text(&said[key]))),
+            "{name}: {found:?}"
+        );
+    }
+    compare(&samples(points), items(&wanted["stored"]), Look::Decoded)
+}
+
+#[test]
+fn lines_of_influx_and_graphite() -> Result<()> {
+    let influx = Format::Influx { precision_ns: Some(1_000_000_000), database: String::new() };
+    for (file, format) in [("influx-cases.json", influx), ("graphite-cases.json", Format::Graphite)] {
+        each_case(file, |case| {
+            let mut points = room(json!({}))?;
+            format.decode(text(&case["line"]).as_bytes(), &mut points)?;
+            ensure!(
+                points.refusals.texts.concat().ends_with(text(&case["refused"])),
+                "{:?}",
+                points.refusals
+            );
+            check(&points, case, case["refused"].is_string().into())
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn pushed_text() -> Result<()> {
+    each_case("text-cases.json", |case| {
+        let syntax = if text(&case["content_type"]).contains("openmetrics") {
+            Syntax::OpenMetrics
+        } else {
+            Syntax::Classic
+        };
+        let mut points = room(json!({}))?;
+        Format::Text(syntax, Vec::new()).decode(text(&case["body"]).as_bytes(), &mut points)?;
+        check(&points, case, items(&case["refused_lines"]).len())
+    })
+}
+
+#[test]
+fn datagrams_of_statsd() -> Result<()> {
+    each_case("statsd-cases.json", |case| {
+        let (mut points, mut statsd) = (room(json!({}))?, Statsd::new(Dialect::Statsd));
+        items(&case["datagrams"])
+            .iter()
+            .try_for_each(|datagram| statsd.decode(text(datagram).as_bytes(), &mut points))?;
+        statsd.flush(&mut points)?;
+        let refused = items(&case["refused"])
+            .iter()
+            .map(|one| format!("unable to parse '{}': {}", text(&one["line"]), text(&one["reason"])));
+        ensure!(
+            refused.eq(points.refusals.texts.clone())
+                && points.refusals.ignored == items(&case["ignored"]).len(),
+            "{:?}",
+            points.refusals
+        );
+        compare(&samples(&points), items(&case["stored_after_one_interval"]), Look::Stored)
+    })
+}
+
+/// Totals are made by nodes, so of such cases `recorded.rs` checks all but the first request.
+#[test]
+fn translation_of_otlp() -> Result<()> {
+    each_case("otlp-cases.json", |case| {
+        let count = if case["settings"]["delta"] == "cumulative" { 1 } else { usize::MAX };
+        items(&case["requests"]).iter().zip(items(&case["expect"])).take(count).try_for_each(
+            |(request, wanted)| {
+                let mut points = room(otlp_settings(case))?;
+                Format::OtlpJson.decode(request.to_string().as_bytes(), &mut points)?;
+                check(
+                    &points,
+                    wanted,
+                    wanted["rejected_data_points"].as_u64().context("a count")?.try_into()?,
+                )
+            },
+        )
+    })
+}
+
+fn unpacked(file: &str) -> Result<Vec<u8>> {
+    let (body, memory) = (bytes(file)?, Memory::unlimited().take_nothing());
+    let encodings = [Encoding::Gzip, Encoding::Snappy, Encoding::Zstd, Encoding::Deflate];
+    Ok(encodings.iter().find_map(|encoding| encoding.unpack(&body, 1 << 20, &memory).ok()).unwrap_or(body))
+}
+
+#[test]
+fn start_times_and_exemplars_of_protobuf() -> Result<()> {
+    for (name, format) in [("remote-write-2", Format::RemoteWrite2), ("otlp-python-http", Format::Otlp)] {
+        let (mut points, case) = (room(json!({}))?, read(&format!("{name}.json"))?);
+        format.decode(&unpacked(&format!("{name}.bin"))?, &mut points)?;
+        check(&points, case["expect"].get(0).unwrap_or(&case), 0).context(name)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn relabel_rules() -> Result<()> {
+    each_case("../agent/relabel_cases.json", |case| {
+        let scheme = case["scheme"]
+            .as_str()
+            .map_or_else(String::new, |scheme| format!("name_validation_scheme: {scheme}, "));
+        let rules = serde_saphyr::from_str::<Vec<Rule>>(
+            &text(&case["config"]).replace("- {", &format!("- {{{scheme}")),
+        );
+        ensure!(rules.is_err() == case["config_error"].is_string(), "{rules:?}");
+        let Ok(rules) = rules else { return Ok(()) };
+        let mut labels: LabelMap<'_> = serde_json::from_value(case["input"].clone())?;
+        labels.retain(|_, value| !value.is_empty());
+        let found = if relabel(&rules, &mut labels) { json!(labels) } else { Value::Null };
+        ensure!(found == case["expect"], "{found} instead of {}", case["expect"]);
+        Ok(())
+    })
+}
+
+#[test]
+fn no_damage_makes_a_decoder_panic() -> Result<()> {
+    let mut seeds = files(".bin")?.iter().map(|file| unpacked(file)).collect::<Result<Vec<_>>>()?;
+    for file in files("-cases.json")? {
+        for case in items(&read(&file)?) {
+            seeds.extend(
+                [&case["line"], &case["body"], &case["datagrams"][0]]
+                    .iter()
+                    .filter_map(|text| Some(text.as_str()?.into())),
+            );
+            seeds.extend(items(&case["requests"]).iter().map(|request| request.to_string().into_bytes()));
+        }
+    }
+    let mut random = Random(5);
+    let mut below = |end: usize| random.below(end as u64) as usize;
+    for seed in seeds.iter().filter(|seed| !seed.is_empty()).cycle().take(10_000) {
+        let mut body = seed.clone();
+        for _ in 0..=below(3) {
+            let (at, from) = (below(body.len()), below(seed.len()));
+            match below(4) {
+                0 => body[at] = below(256) as u8,
+                1 => body.truncate(at + 1),
+                2 => _ = body.splice(at..at, *b"99999999999999999"),
+                _ => _ = body.splice(at..=at, seed[from..].iter().take(1 + below(12)).copied()),
+            }
+        }
+        fuzz(&body);
+    }
+    Ok(())
+}

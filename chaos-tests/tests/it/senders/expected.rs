@@ -1,0 +1,153 @@
+//! The recorded cases, and samples as lines of text that can be compared.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use saturn_model::{Buckets, CounterResetHint, Memory, decode_label_pairs};
+use saturn_proto::senders::{self, Points};
+use serde_json::{Value, json};
+
+pub(super) const FOLDER: &str = "../../shared/senders";
+/// The time of arrival for decoders. All recorded times are before it.
+const ARRIVAL_MS: i64 = 1_798_000_000_000;
+
+pub(super) fn bytes(file: &str) -> Result<Vec<u8>> {
+    std::fs::read(Path::new(FOLDER).join(file)).with_context(|| format!("{FOLDER}/{file}"))
+}
+
+pub(super) fn read(file: &str) -> Result<Value> {
+    Ok(serde_json::from_slice(&bytes(file)?)?)
+}
+
+/// The names of all files with an ending.
+pub(super) fn files(ending: &str) -> Result<Vec<String>> {
+    let names = std::fs::read_dir(FOLDER)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    Ok(names.filter(|name| name.ends_with(ending)).collect::<BTreeSet<_>>().into_iter().collect())
+}
+
+pub(super) fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+pub(super) fn room(settings: Value) -> Result<Points> {
+    Ok(Points::new(
+        Arc::new(serde_json::from_value(settings)?),
+        ARRIVAL_MS,
+        (32 << 20, Memory::unlimited().take_nothing()),
+    ))
+}
+
+/// The ingest settings of a case of OTLP.
+pub(super) fn otlp_settings(case: &Value) -> Value {
+    let mut otlp = case["settings"].as_object().cloned().unwrap_or_default();
+    let deltas = match otlp.remove("delta").as_ref().map(text) {
+        Some("cumulative") => "accumulate",
+        Some(_) => "store",
+        None => "refuse",
+    };
+    json!({"deltas": deltas, "otlp": otlp})
+}
+
+/// Points in the form of the cases.
+pub(super) fn samples(points: &Points) -> Vec<Value> {
+    let map = |labels| json!(decode_label_pairs(labels).collect::<BTreeMap<_, _>>());
+    let buckets =
+        |side: &Buckets| json!(side.iter().filter(|(_, count)| *count > 0.0).collect::<BTreeMap<_, _>>());
+    let all = points.iter().filter_map(|(labels, point)| {
+        let exemplars: Vec<_> = point.exemplars.iter().map(|one| json!({"labels": map(one.labels.as_encoded()), "t": one.timestamp.0, "v": one.value})).collect();
+        let time = Some(point.time_ms).filter(|time| *time < ARRIVAL_MS);
+        let mut sample = json!({"labels": map(labels), "t": time, "st": point.start_ms, "exemplars": exemplars});
+        match point.value.as_ref()? {
+            value if value.is_stale() => sample["v"] = "stale".into(),
+            senders::Value::Float(value) => sample["v"] = value.to_string().into(),
+            senders::Value::Histogram(h) => {
+                sample["h"] = json!({
+                    "schema": h.schema, "count": h.count, "sum": h.sum.to_string(), "zero_count": h.zero_count,
+                    "zero_threshold": h.zero_threshold, "positive": buckets(&h.positive), "negative": buckets(&h.negative),
+                    "custom_values": *h.custom_values, "reset_hint": (h.hint == CounterResetHint::Gauge).then_some("gauge"),
+                });
+            }
+        }
+        Some(sample)
+    });
+    all.collect()
+}
+
+/// What is compared of samples.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Look {
+    /// Labels, times and values.
+    Stored,
+    /// Also start times and exemplars.
+    Decoded,
+}
+
+/// To the bit.
+fn number(value: &Value) -> String {
+    value
+        .as_f64()
+        .or_else(|| text(value).parse().ok())
+        .map_or_else(|| text(value).to_owned(), |number| format!("{number:?}"))
+}
+
+fn sorted(map: &Value, show: fn(&Value) -> String) -> String {
+    format!(
+        "{:?}",
+        map.as_object()
+            .into_iter()
+            .flatten()
+            .map(|(key, value)| (key, show(value)))
+            .collect::<BTreeMap<_, _>>()
+    )
+}
+
+fn line(sample: &Value, look: Look) -> String {
+    let h = &sample["h"];
+    let value = match h {
+        _ if sample["labels"]["__name__"] == "push_time_seconds" => String::new(),
+        Value::Null => number(&sample["v"]),
+        _ if h["sum"] == "stale" => "stale".to_owned(),
+        _ => {
+            // The cases of StatsD, which have no time, name no threshold.
+            let threshold = sample["t"].as_i64().map(|_| number(&h["zero_threshold"]));
+            let numbers: Vec<_> = ["schema", "count", "sum", "zero_count"]
+                .iter()
+                .map(|key| &h[key])
+                .chain(items(&h["custom_values"]))
+                .map(number)
+                .collect();
+            format!(
+                "{numbers:?} {threshold:?} {} {} {}",
+                sorted(&h["positive"], number),
+                sorted(&h["negative"], number),
+                h["reset_hint"] == "gauge"
+            )
+        }
+    };
+    let more = (look == Look::Decoded)
+        .then(|| (sample["st"].as_i64().unwrap_or(0), lines(items(&sample["exemplars"]), Look::Stored)));
+    format!("{} {} {value} {more:?}", sorted(&sample["labels"], |value| text(value).to_owned()), sample["t"])
+}
+
+fn lines(stored: &[Value], look: Look) -> BTreeSet<String> {
+    let of_entry = |entry: &Value| match entry["samples"].as_array() {
+        None => vec![line(entry, look)],
+        Some(pairs) => pairs
+            .iter()
+            .map(|pair| line(&json!({"labels": entry["labels"], "t": pair[0], "v": pair[1]}), look))
+            .collect(),
+    };
+    stored.iter().flat_map(of_entry).collect()
+}
+
+pub(super) fn compare(found: &[Value], wanted: &[Value], look: Look) -> Result<()> {
+    let (found, wanted) = (lines(found, look), lines(wanted, look));
+    ensure!(found == wanted, "too much: {:#?}\nmissing: {:#?}", &found - &wanted, &wanted - &found);
+    Ok(())
+}

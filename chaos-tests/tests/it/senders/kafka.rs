@@ -1,0 +1,62 @@
+//! A topic is read while its broker is killed, and while the cluster has no quorum.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use saturn_chaos_tests::{ObjectStore, Process, eventually, free_ports};
+use serde_json::json;
+
+use super::{LIMIT, cluster_with, python, shows};
+
+/// Tansu, which keeps records and offsets in an object store.
+fn broker(address: &str, store: &ObjectStore, folder: &Path) -> Result<Process> {
+    let (mut command, url) = (Command::new(python(&["broker_binary"])?), format!("tcp://{address}"));
+    command
+        .args(["broker", "--listener-url", &url, "--advertised-listener-url", &url])
+        .envs(store.environment());
+    command.arg(format!("--storage-engine=s3://{}/", ObjectStore::BUCKET));
+    Process::spawn("tansu", &mut command, &folder.join("tansu.log"))
+}
+
+#[tokio::test]
+async fn no_record_is_lost_or_stored_twice() -> Result<()> {
+    let (folder, address) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_ports(1)[0]));
+    let store = ObjectStore::start(folder.path()).await?;
+    let mut first = broker(&address, &store, folder.path())?;
+    eventually("the topic is there", LIMIT, async || python(&["create_topic", &address]).map(Some)).await?;
+    let topic = json!({"brokers": [address], "topic": "lines", "format": "influx", "tenant": "shop", "session_timeout": "6s"});
+    let mut cluster = cluster_with(&[json!({"kafka": [topic]}), json!({}), json!({})]).await?;
+    let committed = async |records: &str| {
+        eventually("offsets are committed", LIMIT, async || {
+            Ok((python(&["committed", &address])? == records).then_some(()))
+        })
+        .await
+    };
+    python(&["produce", &address, "0", "500"])?;
+    committed("502").await?;
+    python(&["produce", &address, "500", "1000"])?;
+    first.kill9()?;
+    let _second = broker(&address, &store, folder.path())?;
+    committed("1004").await?;
+
+    // Only the reading node gets these, and it dies.
+    cluster.kill9(1)?;
+    cluster.kill9(2)?;
+    python(&["produce", &address, "1000", "1500"])?;
+    let shop = cluster.endpoint(0, "shop");
+    eventually("the node has read them", LIMIT, async || {
+        let both = cluster.endpoint(0, "shop|other");
+        Ok((!both.query("{n=~'100.'}", saturn_chaos_tests::now_ms()).await?.is_empty()).then_some(()))
+    })
+    .await?;
+    ensure!(python(&["committed", &address])? == "1004", "offsets were committed without a quorum");
+    cluster.kill9(0)?;
+    cluster.restart_all().await?;
+    committed("1506").await?;
+    shows(&shop, "sum(count_over_time(record[1h]))", "1500").await?;
+    shows(&shop, "sum(last_over_time(record[1h]))", &(0..1500).sum::<u32>().to_string()).await?;
+    shows(&cluster.endpoint(0, "other"), "sum(count_over_time(elsewhere[1h]))", "3").await?;
+    ensure!(cluster.log_text(0)?.contains("offset 0: unable to parse"), "the bad record is not named");
+    cluster.finish().await
+}

@@ -1,0 +1,167 @@
+//! What real clients have sent is sent again, to a real node. Remote-read must give what the recordings say.
+
+use std::io::Write as _;
+use std::net::{TcpStream, UdpSocket};
+
+use anyhow::{Context as _, Result, ensure};
+use prost::Message as _;
+use saturn_chaos_tests::{Cluster, Endpoint, free_ports, now_ms};
+use saturn_proto::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse};
+use saturn_proto::senders::Format;
+use saturn_proto::snappy;
+use serde_json::{Value, json};
+
+use super::expected::{Look, bytes, compare, files, items, otlp_settings, read, room, samples, text};
+use super::{JSON, cluster_with, post, set_ingest, shows};
+
+/// All samples of a tenant.
+async fn stored(endpoint: &Endpoint) -> Result<Vec<Value>> {
+    let matchers = vec![LabelMatcher { op: 1, name: "__name__".into(), value: String::new() }];
+    let queries = vec![Query { start_timestamp_ms: 0, end_timestamp_ms: now_ms() + 1000, matchers }];
+    let request = snappy::compress(&ReadRequest { queries, ..ReadRequest::default() }.encode_to_vec());
+    let answer = endpoint
+        .request("POST", "/api/v1/read")?
+        .body(request)
+        .send()
+        .await?
+        .error_for_status()?
+        .bytes()
+        .await?;
+    let (answer, mut points) =
+        (ReadResponse::decode(&*snappy::decompress(&answer, 1 << 24)?)?, room(json!({}))?);
+    // A write request has its series under the same number.
+    Format::RemoteWrite.decode(&answer.results[0].encode_to_vec(), &mut points)?;
+    Ok(samples(&points))
+}
+
+fn wanted(case: &Value) -> Vec<Value> {
+    let lists = items(&case["expect"])
+        .iter()
+        .chain([case])
+        .map(|one| &one["stored"])
+        .chain([&case["stored_after_one_interval"]]);
+    lists.flat_map(items).cloned().collect()
+}
+
+/// All recordings, each with a tenant of its own.
+fn recordings(transports: [&str; 2]) -> Result<Vec<(String, Value)>> {
+    let names = files(".json")?.into_iter().filter(|name| !name.ends_with("-cases.json"));
+    let mut all =
+        names.map(|name| Ok((name.replace(".json", ""), read(&name)?))).collect::<Result<Vec<_>>>()?;
+    all.retain(|(_, case)| transports.contains(&text(&case["transport"])));
+    ensure!(all.len() > 8, "only {} recordings", all.len());
+    Ok(all)
+}
+
+async fn replay(cluster: &Cluster, tenant: &str, request: &Value, case: &Value) -> Result<()> {
+    let endpoint = cluster.endpoint(0, tenant);
+    let body = request["body"].as_str().or(case["body"].as_str()).map(bytes).transpose()?.unwrap_or_default();
+    if case["transport"] == "grpc" {
+        let framed = [&[0][..], &u32::try_from(body.len())?.to_be_bytes(), &body].concat();
+        let reply =
+            post(&endpoint, text(&request["method"]), &[("content-type", "application/grpc")], framed)
+                .await?;
+        ensure!(reply.text == "\0\0\0\0\0", "{reply:?}");
+        return Ok(());
+    }
+    let path = match tenant.split('-').next() {
+        Some("datadog") => format!("/datadog{}", text(&request["path"])),
+        Some("collectd") => "/collectd".to_owned(),
+        _ => text(&request["path"]).to_owned(),
+    };
+    let mut sending = endpoint.request(text(&request["method"]), &path)?;
+    for (name, value) in request["headers"].as_object().context("headers")? {
+        if !name.eq_ignore_ascii_case("x-scope-orgid") {
+            sending = sending.header(name, text(value));
+        }
+    }
+    let (reply, answer) = (sending.body(body).send().await?, &case["answer"]);
+    let (status, headers) = (reply.status().as_u16(), reply.headers().clone());
+    let body = reply.text().await?;
+    ensure!(
+        answer["status"] == status && answer["body"].as_str().is_none_or(|wanted| wanted == body),
+        "{status} {body}"
+    );
+    ensure!(
+        answer["content_type"].as_str().is_none_or(|wanted| headers["content-type"] == wanted),
+        "{headers:?}"
+    );
+    for (name, count) in answer["headers"].as_object().into_iter().flatten() {
+        ensure!(*count == headers[name].to_str()?.parse::<u64>()?, "{headers:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn requests_are_stored_as_recorded() -> Result<()> {
+    let cluster = cluster_with(&[json!({})]).await?;
+    for (tenant, case) in recordings(["http", "grpc"])? {
+        // A second time changes nothing.
+        for request in [0, 1].iter().flat_map(|_| items(&case["requests"]).iter().chain(case.get("request")))
+        {
+            replay(&cluster, &tenant, request, &case).await.context(tenant.clone())?;
+        }
+        // This recording says of itself that only the answer counts: its rates cannot be told from counters.
+        if tenant == "collectd-json-store-rates" {
+            continue;
+        }
+        compare(&stored(&cluster.endpoint(0, &tenant)).await?, &wanted(&case), Look::Stored)
+            .context(tenant)?;
+    }
+    for (number, case) in items(&read("otlp-cases.json")?).iter().enumerate() {
+        let (tenant, name) = (format!("case-{number}"), text(&case["name"]).to_owned());
+        if case["settings"].is_object() || name.contains("delta") {
+            set_ingest(&cluster, &tenant, &otlp_settings(case).to_string())?;
+        }
+        let endpoint = cluster.endpoint(0, &tenant);
+        for (request, expected) in items(&case["requests"]).iter().zip(items(&case["expect"])) {
+            let reply = post(&endpoint, "/v1/metrics", JSON, request.to_string()).await?;
+            let answer: Value = serde_json::from_str(&reply.text)?;
+            let rejected: u64 =
+                answer["partialSuccess"]["rejectedDataPoints"].as_str().unwrap_or("0").parse()?;
+            ensure!(
+                expected["status"] == reply.status && expected["rejected_data_points"] == rejected,
+                "{name}: {reply:?}"
+            );
+        }
+        compare(&stored(&endpoint).await?, &wanted(case), Look::Stored).context(name)?;
+    }
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn lines_are_stored_as_recorded_also_by_a_node_that_stops() -> Result<()> {
+    let recordings = recordings(["tcp", "udp"])?;
+    let addresses: Vec<_> =
+        free_ports(recordings.len()).iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    let listeners = recordings.iter().zip(&addresses).map(|((tenant, _), address)| {
+        json!({"protocol": tenant.split('-').next(), "address": address, "tenant": tenant, "interval": "1h"})
+    });
+    let mut cluster = cluster_with(&[json!({"listeners": listeners.collect::<Vec<_>>()})]).await?;
+    let socket = UdpSocket::bind("127.0.0.1:0")?;
+    for ((tenant, case), address) in recordings.iter().zip(&addresses) {
+        let mut pieces: Vec<Vec<u8>> =
+            items(&case["datagrams"]).iter().map(|datagram| text(datagram).into()).collect();
+        pieces.extend(case["body"].as_str().map(bytes).transpose()?);
+        for piece in pieces {
+            if case["transport"] == "tcp" {
+                TcpStream::connect(address)?.write_all(&piece)?;
+            } else {
+                socket.send_to(&piece, address).context(tenant.clone())?;
+            }
+        }
+    }
+    // Once a later line has made its round, the node has read these. StatsD's are stored when it stops.
+    let (at, (tenant, _)) =
+        recordings.iter().enumerate().find(|(_, (name, _))| name.starts_with("graphite")).context("none")?;
+    socket.send_to(b"last 1", &addresses[at])?;
+    shows(&cluster.endpoint(0, tenant), "last", "1").await?;
+    cluster.terminate(0).await?;
+    cluster.restart(0).await?;
+    for (tenant, case) in recordings {
+        let mut found = stored(&cluster.endpoint(0, &tenant)).await?;
+        found.retain(|sample| sample["labels"]["__name__"] != "last");
+        compare(&found, &wanted(&case), Look::Stored).context(tenant)?;
+    }
+    cluster.finish().await
+}

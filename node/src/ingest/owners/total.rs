@@ -1,0 +1,146 @@
+//! The total of one series' deltas, and what tells a new delta from one that comes again. No IO.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use saturn_model::{CountKind, SeriesColumns};
+use saturn_proto::senders::{Kind, Point, Value};
+use serde::{Deserialize, Serialize};
+
+/// For so long, and for so many deltas, a total knows that it has them.
+const REMEMBERED_MS: i64 = 5 * 60_000;
+const REMEMBERED_MAX: usize = 1024;
+
+/// Who sends the deltas of a series.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Sender {
+    /// One program, whose times count.
+    Only,
+    /// One of several StatsD listeners, by a random number. It may give a delta another time.
+    Listener(u32),
+}
+
+/// What became of a delta.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    Added,
+    /// The total has it already.
+    Repeated,
+    /// Another listener came first: it is to come again with a later time.
+    Late,
+    Refused(&'static str),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Total {
+    /// The last sample; without a value before the first delta.
+    pub(super) last: Point,
+    /// Not known of a total that was read back.
+    layout: Option<u32>,
+    /// The times of all deltas after `forgotten_ms`, and their senders, if those are known.
+    remembered: VecDeque<(i64, Option<Sender>)>,
+    forgotten_ms: i64,
+}
+
+impl Total {
+    /// Goes on from stored samples. Each of them stands for a delta of its time.
+    pub(super) fn of_samples(series: &SeriesColumns) -> Self {
+        let floats = series.timestamps.iter().zip(series.values.iter().copied().map(Value::Float));
+        let histograms = series
+            .histograms
+            .timestamps
+            .iter()
+            .zip(series.histograms.values.iter().cloned().map(Value::Histogram));
+        let mut samples: Vec<_> =
+            floats.chain(histograms).filter(|(_, value)| value.sum().is_finite()).collect();
+        samples.sort_by_key(|(time_ms, _)| **time_ms);
+        let mut total = Self::default();
+        samples.into_iter().for_each(|(time_ms, value)| total.set(*time_ms, value, None));
+        total
+    }
+
+    pub(super) fn add(&mut self, delta: &Point, sender: Sender) -> Fate {
+        let (Some(value), Kind::Delta(layout)) = (&delta.value, delta.kind) else {
+            return Fate::Refused("it is not a delta");
+        };
+        if !value.sum().is_finite() {
+            return Fate::Refused("a delta must be a finite number");
+        }
+        if delta.time_ms <= self.last.time_ms {
+            let is_same = |(time_ms, from): &(i64, Option<Sender>)| {
+                *time_ms == delta.time_ms && from.is_none_or(|from| from == sender)
+            };
+            return match sender {
+                _ if self.remembered.iter().any(is_same) => Fate::Repeated,
+                Sender::Listener(_) if delta.time_ms > self.forgotten_ms => Fate::Late,
+                _ => Fate::Refused("the delta is older than the last one of its series"),
+            };
+        }
+        if sender == Sender::Only && (1..self.last.start_ms).contains(&delta.start_ms) {
+            return Fate::Refused(
+                "the delta begins before its series: two programs may send the same labels",
+            );
+        }
+        let goes_on = self.layout.replace(layout).is_none_or(|known| known == layout);
+        let sum = self.last.value.as_ref().filter(|_| goes_on).and_then(|total| sum(total, value));
+        if sum.is_none() {
+            self.last.start_ms = delta.start_ms;
+        }
+        self.set(delta.time_ms, sum.unwrap_or_else(|| value.clone()), Some(sender));
+        Fate::Added
+    }
+
+    fn set(&mut self, time_ms: i64, value: Value, sender: Option<Sender>) {
+        (self.last.time_ms, self.last.value, self.last.kind) = (time_ms, Some(value), Kind::Total);
+        self.remembered.push_back((time_ms, sender));
+        while self.remembered.len() > REMEMBERED_MAX || self.remembered[0].0 < time_ms - REMEMBERED_MS {
+            self.forgotten_ms = self.remembered[0].0;
+            self.remembered.pop_front();
+        }
+    }
+}
+
+/// `None` if they do not fit together.
+pub(super) fn sum(a: &Value, b: &Value) -> Option<Value> {
+    match (a, b) {
+        (Value::Float(a), Value::Float(b)) => Some(Value::Float(a + b)),
+        (Value::Histogram(a), Value::Histogram(b)) if a.custom_values == b.custom_values => Some(
+            Value::Histogram(Arc::new(saturn_promql::histogram_sum(a, b)?.admit(CountKind::Float).ok()?)),
+        ),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_model::Labels;
+
+    use super::*;
+
+    fn add(total: &mut Total, time_ms: i64, sender: Sender) -> (Fate, f64) {
+        let fate = total.add(&Point { kind: Kind::Delta(0), ..Point::float(time_ms, 1.0) }, sender);
+        (fate, total.last.value.as_ref().map_or(0.0, Value::sum))
+    }
+
+    #[test]
+    fn a_total_that_was_read_back_knows_its_deltas() {
+        let total = &mut Total::of_samples(&SeriesColumns::floats(
+            Labels::empty(),
+            vec![10, 20, 25],
+            vec![4.0, 7.0, f64::NAN],
+        ));
+        assert_eq!(add(total, 10, Sender::Only), (Fate::Repeated, 7.0));
+        assert_eq!(add(total, 20, Sender::Listener(1)), (Fate::Repeated, 7.0));
+        assert!(matches!(add(total, 15, Sender::Only), (Fate::Refused(_), 7.0)));
+        assert_eq!(add(total, 30, Sender::Only), (Fate::Added, 8.0));
+    }
+
+    #[test]
+    fn a_listener_comes_again_only_with_what_is_surely_missing() {
+        let (total, [one, other]) = (&mut Total::default(), [1, 2].map(Sender::Listener));
+        assert_eq!(add(total, 10, one), (Fate::Added, 1.0));
+        assert_eq!([add(total, 10, one), add(total, 10, other)], [(Fate::Repeated, 1.0), (Fate::Late, 1.0)]);
+        assert_eq!(add(total, 11 + REMEMBERED_MS, other), (Fate::Added, 2.0));
+        assert!(matches!(add(total, 10, one), (Fate::Refused(_), 2.0)));
+    }
+}

@@ -1,0 +1,65 @@
+//! The way of decoded points: those of standbys go, relabel rules change the others, deltas become totals, and all is stored.
+
+use std::sync::Arc;
+
+use saturn_model::{append_label_pair, decode_label_pairs};
+use saturn_proto::relabel::{LabelMap, relabel};
+use saturn_proto::senders::{Kind, Point, Points};
+
+use super::intake::{Written, allowed_times};
+use super::owners::deltas::{self, Sender};
+use super::owners::pairs::{self, Verdicts};
+use super::store::{Refused, Store};
+
+/// Of the labels that begin with `__`, these stay after relabel rules.
+const KEPT_LABELS: [&str; 3] = ["__name__", "__type__", "__unit__"];
+
+/// Stores points. After an error that may be repeated with the same ones.
+pub(super) async fn write(store: &Store, sent: &Arc<Points>, sender: Sender) -> Result<Written, Refused> {
+    let verdicts = pairs::judge(store, sent).await?;
+    let is_unchanged = verdicts.is_empty() && sent.settings.metric_relabel_configs.is_empty();
+    let points = if is_unchanged { Arc::clone(sent) } else { Arc::new(changed(store, sent, &verdicts)?) };
+    // The intake refuses the other deltas, and says why. A total with a wrong time would hold up all later ones.
+    let times = allowed_times(&store.tenant.limits, store.ingest.clock.latest_ms());
+    let is_delta = |point: &Point| matches!(point.kind, Kind::Delta(_)) && times.contains(&point.time_ms);
+    let mut written = store.write_points(&points, |point| !is_delta(point)).await?;
+    let deltas = points.iter().filter(|(_, point)| is_delta(point)).collect();
+    written.join(deltas::add(store, deltas, sender).await?);
+    written.rejects.add_several(sent.refusals.count, &sent.refusals.texts);
+    written.dropped = sent.iter().len() - points.iter().len();
+    store.ingest.metrics.ignored_values.inc_by(sent.refusals.ignored as u64);
+    Ok(written)
+}
+
+/// The points that stay, with their new labels.
+fn changed(store: &Store, sent: &Points, verdicts: &Verdicts<'_>) -> Result<Points, Refused> {
+    let (rules, pairs) = (&sent.settings.metric_relabel_configs, &sent.settings.ha_pairs);
+    let mut points = store.room(sent.bytes() + store.tenant.limits.write_decoded_bytes_max);
+    points.metadata.clone_from(&sent.metadata);
+    let mut encoded = String::new();
+    for (labels, point) in sent.iter() {
+        let counts = verdicts.counts(labels, point.time_ms);
+        if counts == Some(false) {
+            continue;
+        }
+        let labels =
+            decode_label_pairs(labels).filter(|(name, _)| counts.is_none() || *name != pairs.replica_label);
+        encoded.clear();
+        if rules.is_empty() {
+            labels.for_each(|(name, value)| append_label_pair(&mut encoded, name, value));
+        } else {
+            let mut labels: LabelMap<'_> = labels.map(|(name, value)| (name.into(), value.into())).collect();
+            if !relabel(rules, &mut labels) {
+                continue;
+            }
+            let kept = labels.iter().filter(|(name, _)| {
+                !name.starts_with("__")
+                    || KEPT_LABELS.contains(&name.as_ref())
+                    || **name == pairs.replica_label
+            });
+            kept.for_each(|(name, value)| append_label_pair(&mut encoded, name, value));
+        }
+        points.push_encoded(&encoded, point.clone())?;
+    }
+    Ok(points)
+}

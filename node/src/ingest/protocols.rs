@@ -1,0 +1,54 @@
+//! Where senders push to. Each page reads its protocol's headers, and answers as that protocol's senders expect it.
+
+mod collectd;
+mod datadog;
+mod influx;
+mod json;
+mod otlp;
+mod remote_write;
+mod text;
+
+use axum::Router;
+use axum::routing::{MethodRouter, get, post};
+
+use super::Ingest;
+
+/// The same answer at the paths of several other systems, so that their senders need only a new host.
+fn at<S: Clone + Send + Sync + 'static>(paths: &[&str], answer: &MethodRouter<S>) -> Router<S> {
+    paths.iter().fold(Router::new(), |router, path| router.route(path, answer.clone()))
+}
+
+pub(crate) fn routes(ingest: Ingest) -> Router {
+    let pushgateway = post(text::push).put(text::push).delete(text::delete);
+    otlp_routes()
+        .merge(at(&["/api/v1/write", "/api/v1/push"], &post(remote_write::write)))
+        .merge(at(&["/write", "/influx/write"], &post(influx::write_1)))
+        .merge(at(
+            &["/api/v2/write", "/influx/api/v2/write", "/api/v1/push/influx/write"],
+            &post(influx::write_2),
+        ))
+        .route("/api/v1/import/prometheus", post(text::import).put(text::import))
+        .merge(at(&["/metrics/{*group}", "/api/v1/import/prometheus/metrics/{*group}"], &pushgateway))
+        .route("/api/v1/metrics", post(json::write))
+        .route("/collectd", post(collectd::write))
+        .merge(at(&["/datadog/api/v1/series", "/datadog/api/v2/series"], &post(datadog::series)))
+        .route("/datadog/{*other}", get(datadog::other).post(datadog::other))
+        .with_state(ingest)
+}
+
+pub(crate) fn otlp_routes() -> Router<Ingest> {
+    at(
+        &["/v1/metrics", "/otlp/v1/metrics", "/api/v1/otlp/v1/metrics", "/opentelemetry/v1/metrics"],
+        &post(otlp::http),
+    )
+    .route("/opentelemetry.proto.collector.metrics.v1.MetricsService/Export", post(otlp::grpc))
+}
+
+/// What InfluxDB's clients ask before they write. The answers are the same for everybody.
+pub(crate) fn greetings() -> Router {
+    at(&["/ping", "/influx/ping"], &get(influx::ping))
+        .merge(at(&["/health", "/influx/health"], &get(influx::health)))
+        // `GET /query` is a page for browsers.
+        .route("/query", post(influx::query))
+        .route("/influx/query", get(influx::query).post(influx::query))
+}

@@ -1,0 +1,88 @@
+//! InfluxDB's endpoints for writes, version 1 and 2, and what its clients ask before.
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use saturn_proto::senders::Format;
+use serde_json::json;
+
+use crate::ingest::push::Push;
+use crate::ingest::store::Refused;
+use crate::prometheus::params::Params;
+
+/// Telegraf and others ask for it.
+const VERSION: [(&str, &str); 1] = [("x-influxdb-version", "1.8.0")];
+
+pub(super) async fn write_1(push: Push) -> Result<impl IntoResponse, Response> {
+    write(push).await.map_err(|refused| {
+        let printable = format!("{:.500}", refused.text.replace(|next: char| !next.is_ascii_graphic(), " "));
+        refused.with(([("x-influxdb-error", printable)], Json(json!({"error": refused.text}))))
+    })
+}
+
+pub(super) async fn write_2(push: Push) -> Result<impl IntoResponse, Response> {
+    write(push).await.map_err(|refused| {
+        let code = match refused.status {
+            StatusCode::SERVICE_UNAVAILABLE => "unavailable",
+            StatusCode::TOO_MANY_REQUESTS => "too many requests",
+            StatusCode::PAYLOAD_TOO_LARGE => "request too large",
+            StatusCode::FORBIDDEN => "forbidden",
+            _ => "invalid",
+        };
+        refused.with(Json(json!({"code": code, "message": refused.text})))
+    })
+}
+
+async fn write(push: Push) -> Result<impl IntoResponse, Refused> {
+    let precision_ns = match push.parameters("precision").pop().unwrap_or_default().as_str() {
+        "" => Ok(None),
+        "n" | "ns" => Ok(Some(1)),
+        "u" | "us" | "µ" => Ok(Some(1000)),
+        "ms" => Ok(Some(1_000_000)),
+        "s" => Ok(Some(1_000_000_000)),
+        "m" => Ok(Some(60_000_000_000)),
+        "h" => Ok(Some(3_600_000_000_000)),
+        other => {
+            Err(Refused::invalid(format!("invalid precision {other:?}: expected ns, us, ms, s, m or h")))
+        }
+    };
+    let database =
+        push.parameters("db").pop().or_else(|| push.parameters("bucket").pop()).unwrap_or_default();
+    let rejects =
+        push.store(precision_ns.map(|precision_ns| Format::Influx { precision_ns, database })).await?.rejects;
+    if rejects.series > 0 {
+        // Telegraf looks for these words, and then does not send the lines again.
+        return Err(Refused::invalid(format!(
+            "partial write: {} dropped={}",
+            rejects.texts.join("\n"),
+            rejects.samples
+        )));
+    }
+    Ok(ping().await)
+}
+
+pub(super) async fn ping() -> impl IntoResponse {
+    (StatusCode::NO_CONTENT, VERSION)
+}
+
+pub(super) async fn health() -> impl IntoResponse {
+    Json(
+        json!({"name": "influxdb", "status": "pass", "message": "ready for queries and writes", "checks": []}),
+    )
+}
+
+/// There are no databases, so each one counts as created.
+pub(super) async fn query(params: Params) -> impl IntoResponse {
+    let statement = params.get("q").unwrap_or_default().trim().to_ascii_uppercase();
+    let result = if statement.starts_with("CREATE DATABASE") {
+        json!({"statement_id": 0})
+    } else if statement.starts_with("SHOW DATABASES") {
+        json!({"statement_id": 0, "series": [{"name": "databases", "columns": ["name"], "values": [["saturn"]]}]})
+    } else {
+        return (
+            StatusCode::BAD_REQUEST,
+            Json(json!({"error": "Saturn has no InfluxQL: send PromQL to /api/v1/query"})),
+        );
+    };
+    (StatusCode::OK, Json(json!({"results": [result]})))
+}

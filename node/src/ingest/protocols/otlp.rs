@@ -1,0 +1,172 @@
+//! OpenTelemetry, over HTTP and gRPC. A request of which a part was left out is a success that says so: the sender must not repeat it.
+//!
+//! The one call of gRPC is answered here and not by tonic, so that it has the same door, credentials, quota and memory as any other request.
+
+use std::convert::Infallible;
+
+use axum::Json;
+use axum::body::Body;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
+use bytes::Bytes;
+use http_body::Frame;
+use http_body_util::StreamBody;
+use percent_encoding::{CONTROLS, utf8_percent_encode};
+use prost::Message;
+use saturn_proto::senders::{Encoding, Format};
+use serde_json::json;
+
+use crate::ingest::intake::Written;
+use crate::ingest::push::Push;
+use crate::ingest::store::Refused;
+
+const PROTOBUF: &str = "application/x-protobuf";
+
+/// `ExportMetricsServiceResponse`
+#[derive(Message)]
+struct Exported {
+    #[prost(message, tag = "1")]
+    partial_success: Option<PartialSuccess>,
+}
+
+#[derive(Message)]
+struct PartialSuccess {
+    #[prost(uint64, tag = "1")]
+    rejected_data_points: u64,
+    #[prost(string, tag = "2")]
+    error_message: String,
+}
+
+/// `google.rpc.Status`
+#[derive(Message)]
+struct Status {
+    #[prost(int32, tag = "1")]
+    code: i32,
+    #[prost(string, tag = "2")]
+    message: String,
+    #[prost(message, tag = "3")]
+    details: Option<Detail>,
+}
+
+/// `google.protobuf.Any` with a `google.rpc.RetryInfo`.
+#[derive(Message)]
+struct Detail {
+    #[prost(string, tag = "1")]
+    type_url: String,
+    #[prost(message, required, tag = "2")]
+    value: RetryInfo,
+}
+
+#[derive(Message)]
+struct RetryInfo {
+    /// A `Duration`, whose seconds are its first field.
+    #[prost(message, required, tag = "1")]
+    seconds: u64,
+}
+
+impl Exported {
+    fn of(Written { rejects, .. }: &Written) -> Self {
+        let partly = || PartialSuccess {
+            rejected_data_points: rejects.samples as u64,
+            error_message: rejects.texts.join("; "),
+        };
+        Self { partial_success: (rejects.series > 0).then(partly) }
+    }
+}
+
+impl Status {
+    fn of(refused: &Refused) -> Self {
+        const INVALID_ARGUMENT: i32 = 3;
+        const PERMISSION_DENIED: i32 = 7;
+        const RESOURCE_EXHAUSTED: i32 = 8;
+        const UNAVAILABLE: i32 = 14;
+        let code = match refused.status {
+            StatusCode::SERVICE_UNAVAILABLE => UNAVAILABLE,
+            StatusCode::TOO_MANY_REQUESTS => RESOURCE_EXHAUSTED,
+            StatusCode::FORBIDDEN => PERMISSION_DENIED,
+            // Also if it is too large: senders repeat the codes that gRPC has for that.
+            _ => INVALID_ARGUMENT,
+        };
+        let retry = |seconds| Detail {
+            type_url: "type.googleapis.com/google.rpc.RetryInfo".to_owned(),
+            value: RetryInfo { seconds },
+        };
+        Self { code, message: format!("{:.1000}", refused.text), details: refused.wait_seconds.map(retry) }
+    }
+}
+
+pub(super) async fn http(push: Push) -> Response {
+    let format = match push.media_type().as_str() {
+        PROTOBUF => Ok(Format::Otlp),
+        "application/json" => Ok(Format::OtlpJson),
+        other => Err(Refused::unsupported(format!(
+            "content type {other:?} is not supported: expected {PROTOBUF} or application/json"
+        ))),
+    };
+    let is_protobuf = matches!(format, Ok(Format::Otlp));
+    match push.store(format).await.map(|written| Exported::of(&written)) {
+        Ok(exported) if is_protobuf => ([(CONTENT_TYPE, PROTOBUF)], exported.encode_to_vec()).into_response(),
+        Err(refused) if is_protobuf => {
+            refused.with(([(CONTENT_TYPE, PROTOBUF)], Status::of(&refused).encode_to_vec()))
+        }
+        Ok(Exported { partial_success: None }) => Json(json!({})).into_response(),
+        Ok(Exported { partial_success: Some(partly) }) => {
+            let (count, text) = (partly.rejected_data_points.to_string(), partly.error_message);
+            Json(json!({"partialSuccess": {"rejectedDataPoints": count, "errorMessage": text}}))
+                .into_response()
+        }
+        Err(refused) => {
+            refused.with(Json(json!({"code": Status::of(&refused).code, "message": refused.text})))
+        }
+    }
+}
+
+pub(super) async fn grpc(mut push: Push) -> Response {
+    if !push.media_type().starts_with("application/grpc") {
+        return (
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "this path is for gRPC: send other requests to /v1/metrics\n",
+        )
+            .into_response();
+    }
+    (push.encoding, push.framing) = (push.header("grpc-encoding"), unframe);
+    let content_type = [(CONTENT_TYPE, "application/grpc")];
+    match push.store(Ok(Format::Otlp)).await {
+        Ok(written) => {
+            let message = Exported::of(&written).encode_to_vec();
+            let len = u32::try_from(message.len()).expect("it names ten points at most");
+            let mut trailers = HeaderMap::new();
+            trailers.insert("grpc-status", HeaderValue::from(0));
+            let frames = [
+                Frame::data(Bytes::from([&[0][..], &len.to_be_bytes(), &message].concat())),
+                Frame::trailers(trailers),
+            ];
+            (content_type, Body::new(StreamBody::new(futures::stream::iter(frames.map(Ok::<_, Infallible>)))))
+                .into_response()
+        }
+        Err(refused) => {
+            let status = Status::of(&refused);
+            let headers = [
+                ("grpc-status", status.code.to_string()),
+                (
+                    "grpc-message",
+                    utf8_percent_encode(&status.message, const { &CONTROLS.add(b'%') }).to_string(),
+                ),
+                ("grpc-status-details-bin", BASE64_STANDARD_NO_PAD.encode(status.encode_to_vec())),
+            ];
+            (content_type, headers).into_response()
+        }
+    }
+}
+
+/// A message of gRPC: whether it is compressed, its length, and its bytes.
+fn unframe(body: Bytes, encoding: Encoding) -> Result<(Bytes, Encoding), Refused> {
+    match body.split_first_chunk::<5>() {
+        Some(([is_compressed, len @ ..], message)) if u32::from_be_bytes(*len) as usize == message.len() => {
+            Ok((body.slice_ref(message), if *is_compressed == 0 { Encoding::Identity } else { encoding }))
+        }
+        _ => Err(Refused::invalid("the request is not one message of gRPC")),
+    }
+}

@@ -1,0 +1,63 @@
+//! Remote-write 1.0 and 2.0.
+
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::Response;
+use saturn_proto::senders::Format;
+
+use crate::ingest::push::{Push, plain_answer};
+use crate::ingest::store::Refused;
+
+/// What was written of a request of 2.0: samples, histograms, exemplars.
+const WRITTEN_HEADERS: [&str; 3] = [
+    "x-prometheus-remote-write-samples-written",
+    "x-prometheus-remote-write-histograms-written",
+    "x-prometheus-remote-write-exemplars-written",
+];
+
+pub(super) async fn write(mut push: Push) -> Response {
+    if push.encoding.is_empty() {
+        push.encoding = "snappy".to_owned();
+    }
+    let (format, is_vmagent) = (format(&push), push.header("user-agent").starts_with("vmagent"));
+    let is_2 = matches!(format, Ok(Format::RemoteWrite2));
+    let answer = push.store(format).await.map_err(|refused| match refused.status {
+        // It would repeat the request for ever, and send nothing else.
+        StatusCode::PAYLOAD_TOO_LARGE if is_vmagent => Refused::invalid(refused.text),
+        _ => refused,
+    });
+    // Prometheus takes it for a failure if nothing counts as written.
+    let counts = answer.as_ref().map_or([0; 3], |written| {
+        [
+            written.samples.saturating_sub(written.histograms) + written.dropped,
+            written.histograms,
+            written.exemplars,
+        ]
+    });
+    let mut response = plain_answer(answer, StatusCode::NO_CONTENT);
+    if is_2 {
+        for (name, count) in WRITTEN_HEADERS.into_iter().zip(counts) {
+            response.headers_mut().insert(name, HeaderValue::from(count));
+        }
+    }
+    response
+}
+
+/// `application/x-protobuf`, with or without the name of its message; without, it is that of 1.0.
+fn format(push: &Push) -> Result<Format, Refused> {
+    let (text, encoding) = (push.header("content-type"), &push.encoding);
+    if encoding != "snappy" && encoding != "zstd" {
+        return Err(Refused::unsupported(format!(
+            "content encoding {encoding:?} is not supported: expected snappy (block format) or zstd"
+        )));
+    }
+    match text.split(';').map(str::trim).collect::<Vec<_>>()[..] {
+        ["" | "application/x-protobuf"] | ["application/x-protobuf", "proto=prometheus.writerequest"] => {
+            Ok(Format::RemoteWrite)
+        }
+        ["application/x-protobuf", "proto=io.prometheus.write.v2.request"] => Ok(Format::RemoteWrite2),
+        _ => Err(Refused::unsupported(format!(
+            "content type {text:?} is not supported: expected application/x-protobuf \
+             (prometheus.WriteRequest or io.prometheus.write.v2.Request)"
+        ))),
+    }
+}

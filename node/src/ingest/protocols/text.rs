@@ -1,0 +1,75 @@
+//! Prometheus's text formats: as VictoriaMetrics imports them, and at the paths of a Pushgateway.
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use percent_encoding::percent_decode_str;
+use saturn_proto::senders::{Format, Syntax};
+
+use crate::ingest::push::{Push, plain_answer};
+use crate::ingest::store::Refused;
+
+fn syntax(push: &Push) -> Syntax {
+    match push.media_type().as_str() {
+        "application/openmetrics-text" => Syntax::OpenMetrics,
+        "application/vnd.google.protobuf" => Syntax::Protobuf,
+        _ => Syntax::Classic,
+    }
+}
+
+pub(super) async fn import(push: Push) -> Response {
+    let label = |pair: &String| match pair.split_once('=') {
+        Some((name, value)) if !name.is_empty() && name != "__name__" => {
+            Ok((name.to_owned(), value.to_owned()))
+        }
+        _ => Err(Refused::invalid(format!("invalid extra_label {pair:?}: expected NAME=VALUE"))),
+    };
+    let labels: Result<_, _> = push.parameters("extra_label").iter().map(label).collect();
+    let format = labels.map(|labels| Format::Text(syntax(&push), labels));
+    plain_answer(push.store(format).await, StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn push(push: Push) -> Response {
+    let group = push.parts.uri.path().split_once("/metrics/").and_then(|(_, path)| group(path));
+    let wrong =
+        "invalid path: expected /metrics/job/JOB, then pairs /LABEL/VALUE whose labels do not begin with __";
+    let format = group.map(|group| Format::Push(syntax(&push), group)).ok_or_else(|| Refused::invalid(wrong));
+    plain_answer(push.store(format).await, StatusCode::OK)
+}
+
+/// Nothing is held that could be deleted, and history stays.
+pub(super) async fn delete() -> StatusCode {
+    StatusCode::ACCEPTED
+}
+
+/// The labels in a path. It is split before it is decoded, so a value may have `%2F`.
+fn group(path: &str) -> Option<Vec<(String, String)>> {
+    let parts = path.trim_end_matches('/').split('/').map(|part| percent_decode_str(part).decode_utf8().ok());
+    let parts: Vec<_> = parts.collect::<Option<_>>()?;
+    let (pairs, []) = parts.as_chunks::<2>() else { return None };
+    let labels = pairs.iter().map(|[name, value]| match name.strip_suffix("@base64") {
+        _ if name.is_empty() || name.starts_with("__") => None,
+        Some(name) => Some((
+            name.to_owned(),
+            String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(value.trim_end_matches('=')).ok()?).ok()?,
+        )),
+        None => Some((name.to_string(), value.to_string())),
+    });
+    labels
+        .collect::<Option<Vec<_>>>()
+        .filter(|labels| labels.first().is_some_and(|(name, job)| name == "job" && !job.is_empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_group_begins_with_a_job_and_has_pairs() {
+        assert_eq!(
+            super::group("job/a%2Fb/x@base64/="),
+            Some(vec![("job".into(), "a/b".into()), ("x".into(), String::new())])
+        );
+        for path in ["", "job", "job@base64/=", "x/a", "job/a/b", "job/a/__b/c", "job/%ff", "job@base64/*"] {
+            assert_eq!(super::group(path), None, "{path}");
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Reads a topic of Kafka as a member of a consumer group.
+//!
+//! Offsets are committed only when all records before them are durable on a quorum, or refused for good. After any failure the node goes on from the
+//! committed offsets, and so may read records twice. That changes nothing: a sample without a time gets that of its record.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use krafka::Kafka;
+use krafka::auth::{AuthConfig, TlsConfig};
+use krafka::consumer::{AutoOffsetReset, Consumer, ConsumerRecord};
+use saturn_cluster::tasks::until_true;
+use saturn_model::{Memory, TenantId};
+use saturn_proto::senders::{Encoding, Format, Points, Syntax};
+
+use super::{GATHERED_BYTES, Source, TRY_AGAIN, refuse};
+use crate::config::sources::{KafkaSasl, KafkaTls, RecordFormat, SaslMechanism, TopicConfig};
+use crate::ingest::owners::deltas::Sender;
+
+const POLL: Duration = Duration::from_secs(1);
+/// How long the group may take to let this node go.
+const LEAVE_WITHIN: Duration = Duration::from_secs(3);
+/// Of one poll.
+const RECORDS_MAX: i32 = 5000;
+const FETCH_BYTES_MAX: i32 = 8 << 20;
+/// Of a record after decompression.
+const RECORD_BYTES_MAX: usize = 32 << 20;
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+
+pub(super) async fn run(source: Source, config: TopicConfig) {
+    let mut topic = Topic { source: &source, config: &config, consumer: None, reported: Vec::new() };
+    let reading = async {
+        // A node that cannot store must not take partitions from those that can.
+        source.room(&config.tenant).await;
+        loop {
+            if let Err(error) = topic.read().await {
+                source.ingest.metrics.kafka_failures.inc();
+                source.warn("cannot read from Kafka; connecting again", &format!("{error:#}"));
+                topic.leave().await;
+                tokio::time::sleep(TRY_AGAIN).await;
+            }
+        }
+    };
+    tokio::select! {
+        () = reading => {}
+        () = until_true(source.stop.clone()) => {}
+    }
+    topic.leave().await;
+}
+
+struct Topic<'a> {
+    source: &'a Source,
+    config: &'a TopicConfig,
+    consumer: Option<Consumer>,
+    /// The labels under which the lag is reported.
+    reported: Vec<[(&'static str, String); 2]>,
+}
+
+impl Topic<'_> {
+    async fn leave(&mut self) {
+        self.report(Vec::new());
+        if let Some(consumer) = self.consumer.take() {
+            // Otherwise the group notices it after the session timeout.
+            let _ = tokio::time::timeout(LEAVE_WITHIN, consumer.close()).await;
+        }
+    }
+
+    /// Reads some records, stores them, and commits their offsets.
+    async fn read(&mut self) -> anyhow::Result<()> {
+        let Some(consumer) = &self.consumer else {
+            self.consumer = Some(connect(self.config).await?);
+            return Ok(());
+        };
+        let records = consumer.poll(POLL).await?;
+        if !records.is_empty() {
+            self.store(&records).await;
+            consumer.commit().await.context("cannot commit offsets")?;
+        }
+        let lags = consumer.lag().await.into_iter().filter_map(|(of, lag)| Some((of.partition, lag.lag?)));
+        self.report(lags.collect());
+        Ok(())
+    }
+
+    fn report(&mut self, lags: Vec<(i32, u64)>) {
+        let (gauges, before) = (&self.source.ingest.metrics.kafka_lag, std::mem::take(&mut self.reported));
+        for (partition, lag) in lags {
+            let labels = [("topic", self.config.topic.clone()), ("partition", partition.to_string())];
+            gauges.get_or_create(&labels).set(lag.cast_signed());
+            self.reported.push(labels);
+        }
+        before
+            .iter()
+            .filter(|labels| !self.reported.contains(labels))
+            .for_each(|labels| _ = gauges.remove(labels));
+    }
+
+    async fn store(&self, records: &[ConsumerRecord]) {
+        let Self { source, config, .. } = self;
+        let mut by_tenant: HashMap<TenantId, Vec<&ConsumerRecord>> = HashMap::new();
+        for record in records {
+            by_tenant
+                .entry(tenant_of(config, record).unwrap_or_else(|_| config.tenant.clone()))
+                .or_default()
+                .push(record);
+        }
+        for (tenant, records) in by_tenant {
+            let mut records = records.into_iter();
+            while records.len() > 0 {
+                let mut points = source.room(&tenant).await;
+                while points.bytes() < GATHERED_BYTES
+                    && let Some(record) = records.next()
+                {
+                    points.now_ms =
+                        if record.timestamp > 0 { record.timestamp } else { source.ingest.clock.now_ms() };
+                    let (named, place) = (points.refusals.texts.len(), || {
+                        format!("partition {}, offset {}", record.partition, record.offset)
+                    });
+                    match tenant_of(config, record).and_then(|_| decode(config.format, record, &mut points)) {
+                        Ok(()) => points.refusals.texts[named..]
+                            .iter_mut()
+                            .for_each(|text| *text = format!("{}: {text}", place())),
+                        Err(error) => refuse(&mut points, format!("{}: {error}", place())),
+                    }
+                }
+                source.store(&tenant, points, Sender::Only).await;
+            }
+        }
+    }
+}
+
+fn tenant_of(config: &TopicConfig, record: &ConsumerRecord) -> anyhow::Result<TenantId> {
+    let in_header = record.header_str("X-Scope-OrgID").or_else(|| record.header_str("x-scope-orgid"));
+    let named = in_header.or(record.key_str().filter(|_| config.format == RecordFormat::Mimir));
+    Ok(named.map_or_else(|| Ok(config.tenant.clone()), TenantId::new)?)
+}
+
+fn decode(format: RecordFormat, record: &ConsumerRecord, points: &mut Points) -> anyhow::Result<()> {
+    let Some(value) = &record.value else { return Ok(()) };
+    let format = match format {
+        RecordFormat::RemoteWrite => {
+            let encoding = if value.starts_with(&ZSTD_MAGIC) { Encoding::Zstd } else { Encoding::Snappy };
+            let request = encoding.unpack(value, RECORD_BYTES_MAX, &Memory::unlimited().take_nothing())?;
+            return Ok(Format::RemoteWrite.decode(&request, points)?);
+        }
+        RecordFormat::Mimir => {
+            let is_known = record
+                .header("Version")
+                .flatten()
+                .is_none_or(|version| matches!(version[..], [0, 0, 0, 0 | 1]));
+            ensure!(is_known, "only versions 0 and 1 of Mimir's records are supported");
+            Format::RemoteWrite
+        }
+        RecordFormat::OtlpProto => Format::Otlp,
+        RecordFormat::OtlpJson => Format::OtlpJson,
+        RecordFormat::Influx => Format::Influx { precision_ns: None, database: String::new() },
+        RecordFormat::Graphite => Format::Graphite,
+        RecordFormat::Text => Format::Text(Syntax::Classic, Vec::new()),
+        RecordFormat::Json => Format::Json,
+        RecordFormat::PrometheusKafkaAdapter => Format::KafkaAdapter,
+    };
+    Ok(format.decode(value, points)?)
+}
+
+async fn connect(config: &TopicConfig) -> anyhow::Result<Consumer> {
+    let mut security = config.sasl.as_ref().map_or_else(|| Ok(AuthConfig::plaintext()), sasl)?;
+    if let Some(KafkaTls { ca_file, cert_file, key_file }) = &config.tls {
+        let mut tls = ca_file
+            .as_ref()
+            .map_or_else(|| TlsConfig::new().with_native_roots(), |file| TlsConfig::new().with_ca_cert(file));
+        if let Some(certificate) = cert_file {
+            tls = tls.with_client_cert(certificate, key_file.as_ref().unwrap_or(certificate));
+        }
+        security = security.with_tls(tls);
+    }
+    let kafka =
+        Kafka::builder(config.brokers.join(",")).client_id("saturn").security(security).connect().await?;
+    let consumer = kafka
+        .consumer(config.group.clone().unwrap_or_else(|| format!("saturn-{}", config.topic)))
+        .enable_auto_commit(false)
+        .auto_offset_reset(AutoOffsetReset::Earliest)
+        .session_timeout(config.session_timeout)
+        .heartbeat_interval(config.session_timeout / 10)
+        .max_poll_records(RECORDS_MAX)
+        .max_buffered_records(RECORDS_MAX)
+        .fetch_max_bytes(FETCH_BYTES_MAX)
+        .metrics_push(false)
+        .build()
+        .await?;
+    consumer.subscribe([&config.topic]).await?;
+    Ok(consumer)
+}
+
+fn sasl(KafkaSasl { mechanism, username, password_file }: &KafkaSasl) -> anyhow::Result<AuthConfig> {
+    let password = std::fs::read_to_string(password_file)
+        .with_context(|| format!("cannot read {}", password_file.display()))?;
+    Ok(match mechanism {
+        SaslMechanism::Plain => AuthConfig::sasl_plain(username, password.trim()),
+        SaslMechanism::ScramSha256 => AuthConfig::sasl_scram_sha256(username, password.trim()),
+        SaslMechanism::ScramSha512 => AuthConfig::sasl_scram_sha512(username, password.trim()),
+    })
+}

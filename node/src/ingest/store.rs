@@ -1,0 +1,259 @@
+//! Stores samples of one tenant, and says in a sender's terms why it cannot.
+//!
+//! Senders decide by the status whether they try again. All of them repeat a 503, so that is the answer to whatever may pass.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use saturn_model::{
+    Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, decode_label_pairs,
+};
+use saturn_proto::WireError;
+use saturn_proto::remote_write::SeriesContents;
+use saturn_proto::senders::{DecodeError, Kind, Point, Points, Settings, Value};
+use saturn_query_frontend::LineIsFull;
+use saturn_replication::{LabelSource, Tenant};
+
+use super::Ingest;
+use super::intake::{Batches, Intake, Series, Written};
+use super::metrics::WriteOutcome;
+use crate::life::Serving;
+use crate::prometheus::answer::{ApiError, some_seconds};
+use crate::quotas::Bill;
+
+/// A counter gets a sample 0 at its start time while it is younger than this. Writing that again changes nothing.
+const JUST_STARTED_MS: i64 = 5 * 60_000;
+
+/// Why nothing of a request counts as stored.
+#[derive(Debug)]
+pub(super) struct Refused {
+    pub(super) status: StatusCode,
+    pub(super) text: String,
+    /// When to come back; `None`: not with this request.
+    pub(super) wait_seconds: Option<u64>,
+    pub(super) outcome: WriteOutcome,
+}
+
+impl Refused {
+    pub(super) fn new(status: StatusCode, text: impl Display) -> Self {
+        if status.is_server_error() {
+            return Self::unavailable(text);
+        }
+        Self { status, text: text.to_string(), wait_seconds: None, outcome: WriteOutcome::Invalid }
+    }
+
+    pub(super) fn invalid(text: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, text)
+    }
+
+    pub(super) fn unsupported(text: impl Display) -> Self {
+        Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
+    }
+
+    pub(super) fn unavailable(text: impl Display) -> Self {
+        let (status, outcome) = (StatusCode::SERVICE_UNAVAILABLE, WriteOutcome::Unavailable);
+        Self { status, text: text.to_string(), wait_seconds: Some(some_seconds()), outcome }
+    }
+}
+
+impl From<ApiError> for Refused {
+    fn from(error: ApiError) -> Self {
+        let (status, text) = error.into_plain();
+        Self::new(status, text)
+    }
+}
+
+impl From<LineIsFull> for Refused {
+    fn from(full: LineIsFull) -> Self {
+        Self::unavailable(format!("this node has too much to do: {full}; try again later"))
+    }
+}
+
+impl From<DecodeError> for Refused {
+    fn from(error: DecodeError) -> Self {
+        match error {
+            DecodeError::Wire(WireError::TooLarge { .. }) => Self::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                format!("{error} (tenant setting write_decoded_bytes_max)"),
+            ),
+            DecodeError::Wire(_) => Self::invalid(error),
+            DecodeError::OutOfMemory(_) => Self::unavailable(error),
+        }
+    }
+}
+
+/// A node that serves, and the tenant that it writes for.
+pub(super) struct Store {
+    pub(super) ingest: Ingest,
+    pub(super) serving: Arc<Serving>,
+    pub(super) tenant: Arc<Tenant>,
+    pub(super) settings: Arc<Settings>,
+}
+
+impl Store {
+    pub(super) fn new(ingest: &Ingest, tenant: &TenantId) -> Result<Self, Refused> {
+        let serving = ingest.now.serving().map_err(ApiError::from)?;
+        let settings =
+            ingest.settings.of(&serving.coordinator.tenants(), tenant).map_err(Refused::unavailable)?;
+        Ok(Self { ingest: ingest.clone(), tenant: serving.coordinator.tenant(tenant), serving, settings })
+    }
+
+    /// Refuses a tenant or a key that is over its quota.
+    pub(super) fn admit(&self, bill: &Bill) -> Result<(), Refused> {
+        let quotas = &self.ingest.quotas;
+        quotas.admit(bill).and_then(|()| quotas.check_stored(&self.tenant)).map_err(|error| {
+            let (status, text) = if self.tenant.delays_writes {
+                (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+            } else {
+                (
+                    StatusCode::TOO_MANY_REQUESTS,
+                    format!("{error}. Prometheus drops these samples, unless it has retry_on_http_429"),
+                )
+            };
+            Refused { status, text, wait_seconds: Some(error.wait_seconds), outcome: WriteOutcome::OverLimit }
+        })
+    }
+
+    /// Counts a request that was stored. Only now: a sender must not pay for what it has to repeat.
+    pub(super) fn charge(&self, bill: &Bill, written: &Written) {
+        self.ingest.quotas.charge(bill, written.samples);
+        self.ingest.metrics.count_samples(written);
+    }
+
+    /// Room for points, from the node's memory.
+    pub(super) fn room(&self, bytes_max: usize) -> Points {
+        Points::new(
+            Arc::clone(&self.settings),
+            self.ingest.clock.now_ms(),
+            (bytes_max, self.ingest.memory.take_nothing()),
+        )
+    }
+
+    /// Writes what `fill` gives to the intake, about so many bytes, to the quorum of each shard.
+    pub(super) async fn write<L: LabelSource>(
+        &self,
+        bytes: usize,
+        fill: impl FnOnce(Intake<'_>) -> Result<(Batches, L), WireError>,
+    ) -> Result<Written, Refused> {
+        let Self { ingest, serving, tenant, .. } = self;
+        let _under_way = serving.cluster.client_write();
+        let (batches, labels) = {
+            // The order matters: cached series must not be judged by older limits.
+            let known = ingest.known.fingerprints(&serving.coordinator.tenants());
+            let tenant = serving.coordinator.tenant(&tenant.id);
+            let known = known.of_tenant(&tenant.id);
+            fill(Intake::new(&tenant, &known, ingest.clock.latest_ms(), bytes)).map_err(DecodeError::from)?
+        };
+        let now_ms = ingest.clock.now_ms();
+        if let Some(newest) = batches.newest() {
+            ingest.metrics.count_age(now_ms.saturating_sub(newest.0));
+        }
+        ingest.delays.count(&tenant.id, &batches, now_ms);
+        let (written, refused) =
+            batches.write(&serving.coordinator, Arc::new(labels)).await.map_err(Refused::unavailable)?;
+        ingest.quotas.count_refused_series(&tenant.id, &refused);
+        Ok(written)
+    }
+
+    /// Writes the points that are wanted, as they are, and all metadata.
+    pub(super) async fn write_points(
+        &self,
+        points: &Arc<Points>,
+        is_wanted: impl Fn(&Point) -> bool,
+    ) -> Result<Written, Refused> {
+        self.write(points.bytes(), |mut intake| {
+            let mut places = Vec::with_capacity(points.iter().len());
+            for (at, (labels, point)) in points.iter().enumerate().filter(|(_, (_, point))| is_wanted(point))
+            {
+                let zero =
+                    self.settings.created_timestamp_zero_ingestion.then(|| zero_before(point)).flatten();
+                for point in zero.iter().chain([point]) {
+                    if intake.add(&Labelled(labels, point))? {
+                        places.push(at);
+                    }
+                }
+            }
+            points.metadata.values().for_each(|metadata| intake.add_metadata(metadata.clone()));
+            Ok((intake.finish(), PointLabels(Arc::clone(points), places)))
+        })
+        .await
+    }
+}
+
+/// The sample that a counter had at its start time, if that was a moment ago.
+fn zero_before(point: &Point) -> Option<Point> {
+    let has_just_started =
+        point.start_ms > 0 && (1..=JUST_STARTED_MS).contains(&point.time_ms.saturating_sub(point.start_ms));
+    let value = match point
+        .value
+        .as_ref()
+        .filter(|value| point.kind == Kind::Total && has_just_started && !value.is_stale())?
+    {
+        Value::Float(_) => Value::Float(0.0),
+        Value::Histogram(histogram) => {
+            let Histogram { schema, zero_threshold, .. } = **histogram;
+            Value::Histogram(Arc::new(Histogram {
+                schema,
+                zero_threshold,
+                custom_values: Arc::clone(&histogram.custom_values),
+                ..Histogram::default()
+            }))
+        }
+    };
+    Some(Point { time_ms: point.start_ms, value: Some(value), ..Point::default() })
+}
+
+/// Points, and where those are that the intake took.
+struct PointLabels(Arc<Points>, Vec<usize>);
+
+impl LabelSource for PointLabels {
+    fn labels(&self, series: u32) -> Labels {
+        Labels::from_encoded(self.0.labels(self.1[series as usize])).expect("the series was admitted")
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.0.bytes()
+    }
+}
+
+/// A point with the canonical encoding of its labels.
+struct Labelled<'a>(&'a str, &'a Point);
+
+impl Series for Labelled<'_> {
+    /// Those of remote-write, which are in the same cache, begin with the tag of a label.
+    fn label_bytes(&self) -> Option<&[u8]> {
+        Some(self.0.as_bytes()).filter(|bytes| bytes.first().is_some_and(|first| *first != 0x0a))
+    }
+
+    fn labels_into<'a>(&'a self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<(), WireError> {
+        labels.extend(decode_label_pairs(self.0));
+        Ok(())
+    }
+
+    fn walk_samples(&self, mut visit: impl FnMut(Sample)) -> Result<SeriesContents, WireError> {
+        let Point { time_ms, value, exemplars, .. } = self.1;
+        if let Some(Value::Float(value)) = value {
+            visit(Sample { timestamp: TimestampMs(*time_ms), value: *value });
+        }
+        Ok(SeriesContents {
+            histograms: matches!(value, Some(Value::Histogram(_))).into(),
+            exemplars: exemplars.len(),
+        })
+    }
+
+    fn walk_histograms(
+        &self,
+        mut visit: impl FnMut(TimestampMs, Result<Histogram, InvalidHistogram>),
+    ) -> Result<(), WireError> {
+        if let Some(Value::Histogram(histogram)) = &self.1.value {
+            visit(TimestampMs(self.1.time_ms), Ok((**histogram).clone()));
+        }
+        Ok(())
+    }
+
+    fn walk_exemplars(&self, visit: impl FnMut(Option<Exemplar>)) -> Result<(), WireError> {
+        self.1.exemplars.iter().cloned().map(Some).for_each(visit);
+        Ok(())
+    }
+}
