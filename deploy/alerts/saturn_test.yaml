@@ -202,6 +202,20 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnDiskFillsUp", alertstate="firing", severity="ticket", job="s", instance="c"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnDiskFillsUp", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
+  - name: the sources of one node keep failing, those of another one failed once
+    interval: 1m
+    input_series:
+      - {series: 'saturn_node_lost_datagrams_total{job="s", instance="a"}', values: '0+5x20'}
+      - {series: 'saturn_node_lost_datagrams_total{job="s", instance="b"}', values: '0 5x19'}
+      - {series: 'saturn_node_kafka_failures_total{job="s", instance="a"}', values: '0+5x20'}
+      - {series: 'saturn_node_kafka_failures_total{job="s", instance="b"}', values: '0 5x19'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnDatagramsLost", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnKafkaFails", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+
   - name: one node archives, another one has not for hours
     interval: 10m
     input_series:

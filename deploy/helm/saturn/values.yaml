@@ -24,6 +24,8 @@ image:
 config: {}
 # -- Users, roles and sign-in: sections of the web configuration, such as {basic_auth_users: {...}}.
 webConfig: {}
+# -- Listeners and topics of Kafka, as in docs/send.md: {otlp: ["0.0.0.0:4317"]}. The service gets their ports; those of listeners ask for no credentials.
+sources: {}
 
 secret:
   # -- Name of a secret whose key cluster-secret has 16 bytes or more. Empty: the chart makes one and keeps it. Tools that only render charts, such as

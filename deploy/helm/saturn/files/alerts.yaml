@@ -215,6 +215,24 @@ groups:
           description: "{{ $value | humanize }} flushes and merges of node {{ $labels.instance }} failed within an hour. Its memory and its write-ahead log grow."
           runbook_url: docs/alerts.md#saturnflushfails
 
+      - alert: SaturnDatagramsLost
+        expr: rate(saturn_node_lost_datagrams_total[5m]) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} loses datagrams"
+          description: A listener of node {{ $labels.instance }} does not keep up, and the kernel drops {{ $value | humanize }} datagrams a second. Their samples are lost.
+          runbook_url: docs/alerts.md#saturndatagramslost
+
+      - alert: SaturnKafkaFails
+        expr: rate(saturn_node_kafka_failures_total[5m]) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read from Kafka"
+          description: For 10 minutes, node {{ $labels.instance }} has failed to read a topic. Records wait there for as long as the topic keeps them.
+          runbook_url: docs/alerts.md#saturnkafkafails
+
       - alert: SaturnArchiveBehind
         expr: time() - saturn_archive_done_timestamp_seconds > 3 * 3600
         labels: {severity: ticket}

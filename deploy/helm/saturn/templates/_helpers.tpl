@@ -64,8 +64,22 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- if $.Values.archive.keySecret }}{{ $_ := set $archive "key_file" "/etc/saturn/archive/archive.key" }}{{ end -}}
 {{- $_ := set $config "archive" $archive -}}
 {{- end -}}
+{{- if .Values.sources }}{{ $_ := set $config "sources" (dict "file" "/etc/saturn/config/sources.yml") }}{{ end -}}
 {{- with .Values.canaryTenant }}{{ $_ := set $config "canary" (dict "tenant" .) }}{{ end -}}
 {{- toYaml (mergeOverwrite $config (deepCopy .Values.config)) -}}
+{{- end -}}
+
+{{/* The ports of listeners, as a list. */}}
+{{- define "saturn.sourcePorts" -}}
+{{- range .Values.sources.otlp }}
+- {port: {{ splitList ":" . | last }}, protocol: TCP}
+{{- end }}
+{{- range .Values.sources.listeners }}
+{{- if not (hasPrefix "/" .address) }}
+- {port: {{ splitList ":" .address | last }}, protocol: TCP}
+- {port: {{ splitList ":" .address | last }}, protocol: UDP}
+{{- end }}
+{{- end }}
 {{- end -}}
 
 {{- define "saturn.webConfig" -}}
@@ -115,6 +129,9 @@ metadata:
     {{- end }}
   annotations:
     checksum/config: {{ include "saturn.config" . | sha256sum }}
+    {{- with .Values.sources }}
+    checksum/sources: {{ toYaml . | sha256sum }}
+    {{- end }}
     {{- with .Values.podAnnotations }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -8,6 +8,10 @@ metadata:
 data:
   saturn.yml: |
     {{- include "saturn.config" . | nindent 4 }}
+  {{- with .Values.sources }}
+  sources.yml: |
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 ---
 apiVersion: v1
 kind: Secret

@@ -16,6 +16,9 @@ spec:
     app.kubernetes.io/component: {{ include "saturn.clientComponent" . }}
   ports:
     - {name: http, port: {{ .Values.service.port }}, targetPort: http, appProtocol: {{ include "saturn.scheme" . }}}
+    {{- range include "saturn.sourcePorts" . | fromYamlArray }}
+    - {name: {{ lower .protocol }}-{{ .port }}, port: {{ .port }}, protocol: {{ .protocol }}}
+    {{- end }}
 ---
 # Nodes find each other by this name, also those that are not ready yet.
 apiVersion: v1
@@ -50,6 +53,9 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: http, protocol: TCP}]
+    {{- with include "saturn.sourcePorts" . | fromYamlArray }}
+    - ports: {{ toJson . }}
+    {{- end }}
     - from:
         - podSelector:
             matchLabels:
