@@ -122,6 +122,15 @@ SEEDS ?= 10000
 simulate: rocksdb ## 10,000 simulated clusters with faults and moves of shards (SEEDS=n), or one (SATURN_SEED=n)
 	SATURN_SEEDS=$(SEEDS) cargo test --locked --package saturn-replication --test sim -- --nocapture no_seed
 
+# What it finds on its way stays in the cache for the next run. SEED_DIR: bodies to begin with.
+FUZZ_SECONDS ?= 300
+COVERAGE := "-Cpasses=sancov-module", "-Cllvm-args=-sanitizer-coverage-level=4 -sanitizer-coverage-inline-8bit-counters -sanitizer-coverage-pc-table -sanitizer-coverage-trace-compares"
+.PHONY: fuzz
+fuzz: build-deps ## all decoders of senders under libFuzzer (FUZZ_SECONDS=n, SEED_DIR=folder)
+	mkdir -p $(CACHE)/corpus
+	cargo run --manifest-path proto/fuzz/Cargo.toml --target host-tuple --config 'target."cfg(all())".rustflags=[$(COVERAGE)]' -- \
+		-max_total_time=$(FUZZ_SECONDS) -max_len=4096 -timeout=5 -artifact_prefix=$(CACHE)/ $(CACHE)/corpus $(SEED_DIR)
+
 .PHONY: lint
 lint: rocksdb ## format check, clippy without warnings, cargo xtask tidy
 	cargo fmt --all --check
@@ -138,6 +147,11 @@ fmt: ## format the code
 bench-ingest: build ## samples per second, CPU and bytes per sample of one node and of three
 	cargo build --locked --release --package saturn-benches --bin ingest
 	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/ingest $(BENCH_FLAGS)
+
+.PHONY: bench-senders
+bench-senders: build ## CPU of a sample in each protocol, beside remote-write 1.0
+	cargo build --locked --release --package saturn-benches --bin senders
+	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/senders
 
 # VICTORIA_METRICS: another binary than Debian's. BENCH_FLAGS="--hosts 20 --hours 168": 2,000 series over a week.
 .PHONY: bench-queries
