@@ -160,7 +160,7 @@ bench-queries: build test-deps ## how long dashboards and listings take, beside 
 	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/queries $(BENCH_FLAGS)
 
 .PHONY: bench-years
-bench-years: build test-deps ## how long dashboards of up to a year take, beside VictoriaMetrics: an hour
+bench-years: build test-deps ## how long dashboards of up to a year take, beside VictoriaMetrics: 20 minutes
 	cargo build --locked --release --package saturn-benches --bin years
 	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/years $(BENCH_FLAGS)
 
