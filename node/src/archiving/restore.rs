@@ -139,6 +139,8 @@ impl Archiving {
             tokio::time::timeout(ROWS_WITHIN, rows)
                 .await
                 .context("the Raft groups of some shards have no leader")??;
+            // Queries must find the old days as soon as the restore is done.
+            self.shelf.refresh(&serving.cluster);
         }
         let mut all = Vec::new();
         for shard in shards {

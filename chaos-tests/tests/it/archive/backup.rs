@@ -135,9 +135,12 @@ async fn old_samples_are_read_in_the_archive_and_a_lost_cluster_comes_back() -> 
     let cluster = place.cluster().await?;
     let early = cluster.saturnctl(2, &["archive", "restore", "--yes", "--at", "2020-01-01T00:00:00Z"]);
     ensure!(format!("{early:?}").contains("no state of that time"), "{early:?}");
-    let text = cluster.saturnctl(2, &["archive", "restore", "--yes"])?;
+    // The first day stays in the archive, and is found there at once.
+    let text = cluster.saturnctl(2, &["archive", "restore", "--yes", "--samples", "5d"])?;
     ensure!(text.contains("The restore of node-1 is done"), "{text}");
     expect(&cluster, &before).await.context("after the restore")?;
+    cluster.saturnctl(2, &["archive", "restore", "--yes"])?;
+    expect(&cluster, &before).await.context("after a second restore")?;
     ensure!(cluster.saturnctl(0, &["tenant", "ls"])?.contains("write_rate_max=5000"), "limits are back");
     eventually("the alert is back", Duration::from_secs(60), async || {
         let text = cluster.saturnctl(1, &["rules", "ls", "--tenant", "old"])?;
