@@ -193,14 +193,22 @@ tests:
     input_series:
       - {series: 'saturn_storage_disk_free_bytes{job="s", instance="a"}', values: '100000000000-200000000x300'}
       - {series: 'saturn_storage_disk_free_bytes{job="s", instance="b"}', values: '100000000000x300'}
-      - {series: 'saturn_storage_disk_until_full_seconds{job="s", instance="b"}', values: '700000x300'}
-      - {series: 'saturn_storage_disk_until_full_seconds{job="s", instance="c"}', values: '700000-600x300'}
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 40h
         exp_samples:
-          - {labels: 'ALERTS{alertname="SaturnDiskFillsUp", alertstate="firing", severity="ticket", job="s", instance="c"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnDiskFillsUp", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+
+  - name: one disk lasts for eight days, another one for six
+    interval: 4m
+    input_series:
+      - {series: 'saturn_storage_disk_until_full_seconds{job="s", instance="b"}', values: '700000x30'}
+      - {series: 'saturn_storage_disk_until_full_seconds{job="s", instance="c"}', values: '520000x30'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 90m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnDiskFillsUp", alertstate="firing", severity="ticket", job="s", instance="c"}', value: 1}
 
   - name: the sources of one node keep failing, those of another one failed once
     interval: 1m
