@@ -21,7 +21,7 @@ use crate::{Engine, EngineOptions, Ladder, PerTenant, Retention};
 const HOUR: i64 = 3_600_000;
 const FAR: i64 = 1000 * HOUR;
 /// Tables of a merged day: all samples, and what is kept of them.
-const MERGED: usize = 1 + Kind::ALL.len();
+const MERGED: usize = 1 + Kind::USUAL.len();
 
 fn open(dir: &Path, retention: Option<Duration>) -> Engine {
     open_with(dir, Retention::of_all(retention))
@@ -284,7 +284,7 @@ fn kept_samples_stand_a_death_at_each_step() {
         ends.push((read(&again, Some(windows)), again.store().rocks.tables()));
     }
     assert!(ends.iter().all(|end| *end == ends[0]), "{ends:?}");
-    assert_eq!(ends[0].1, 3 + Kind::ALL.len(), "three days, and what is kept of all of them");
+    assert_eq!(ends[0].1, 3 + Kind::USUAL.len(), "three days, and what is kept of all of them");
 }
 
 #[test]
