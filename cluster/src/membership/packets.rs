@@ -23,6 +23,17 @@ struct Segments {
     sent_again: u64,
 }
 
+impl Segments {
+    /// The crate `procfs` refuses the whole file of a kernel without UDP-Lite.
+    fn read() -> Option<Self> {
+        let text = std::fs::read_to_string("/proc/net/snmp").ok()?;
+        let mut rows = text.lines().filter(|line| line.starts_with("Tcp:"));
+        let counts = rows.next()?.split(' ').zip(rows.next()?.split(' '));
+        let count = |wanted| counts.clone().find(|(name, _)| *name == wanted)?.1.parse().ok();
+        Some(Self { sent: count("OutSegs")?, sent_again: count("RetransSegs")? })
+    }
+}
+
 /// See the module's description.
 #[derive(Debug, Default)]
 pub(crate) struct Packets {
@@ -41,8 +52,8 @@ impl Packets {
 
     /// Reads the system's counts.
     pub(crate) fn count(&self) {
-        if let Ok(counts) = procfs::net::snmp() {
-            self.add(Segments { sent: counts.tcp_out_segs, sent_again: counts.tcp_retrans_segs });
+        if let Some(segments) = Segments::read() {
+            self.add(segments);
         }
     }
 
