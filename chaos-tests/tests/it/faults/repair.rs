@@ -1,10 +1,12 @@
 //! Replicas that missed writes get them, however late these were.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, Endpoint, Tolerance, eventually, now_ms, placement};
+use saturn_model::{Fingerprint, Labels, TenantId};
 
 const TENANT: &str = "late";
 const LIMIT: Duration = Duration::from_secs(60);
@@ -17,6 +19,17 @@ async fn write(endpoint: &Endpoint, time_ms: i64, value: f64) -> Result<()> {
     let reply = endpoint.write(&(0..SERIES).map(series).collect::<Vec<_>>()).await?;
     ensure!(reply.status == 204, "{reply:?}");
     Ok(())
+}
+
+async fn shards_with_samples(cluster: &Cluster) -> Result<u64> {
+    let all = Endpoint::plain(&cluster.url(0)).data("/api/v1/status/shards", &[]).await?;
+    let all = u16::try_from(all.as_array().context("shards")?.len())?;
+    let mut shards = BTreeSet::new();
+    for i in 0..SERIES {
+        let labels = Labels::from_pairs([("__name__", "late"), ("i", &i.to_string())])?;
+        shards.insert(Fingerprint::of(&TenantId::new(TENANT)?, labels.as_encoded()).shard(all));
+    }
+    Ok(shards.len() as u64)
 }
 
 /// The windows that are written down, in all shards, as all nodes know it.
@@ -37,15 +50,14 @@ async fn late_samples_reach_all_replicas_although_their_window_was_written_down(
     let time = now_ms() - LONG_AGO_MS;
     write(&cluster.endpoint(0, TENANT), time, 1.0).await?;
     placement::equal_replicas(&cluster, &[0, 1, 2]).await?;
-    let mut last = 0;
-    let before = eventually("the window is written down in all shards", LIMIT, async || {
+    // Only its leader writes a shard's window down, and a new cluster does not have all of its leaders at once.
+    let before = shards_with_samples(&cluster).await?;
+    eventually("the window is written down in all shards", LIMIT, async || {
         for index in 0..3 {
             cluster.saturnctl(index, &["repair"])?;
         }
-        let number = sealed(&cluster).await?;
-        let is_all = number > 0 && number == last;
-        last = number;
-        Ok(is_all.then_some(number))
+        ensure!(sealed(&cluster).await? == before);
+        Ok(Some(()))
     })
     .await?;
 
