@@ -5,6 +5,7 @@
 //! How commands end and what they print is in [`terminal`]; `docs/saturnctl.md` shows every command.
 
 mod access;
+mod agents;
 mod alerting;
 mod api;
 mod archive;
@@ -136,6 +137,9 @@ enum Command {
     /// Show alerts and their history, silence them, and say who is notified.
     #[command(subcommand)]
     Alerts(alerts::AlertsCommand),
+    /// List the hosts that run saturn-agent, tag them, and configure them.
+    #[command(alias = "agent")]
+    Agents(agents::Agents),
     /// Store and print dashboards, and mark their graphs.
     #[command(subcommand)]
     Dashboard(dashboard::DashboardCommand),
@@ -235,6 +239,7 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Audit(command) => audit::run(&command, cli.output),
         Command::Storage(command) => storage::run(&command, cli.output),
         Command::Alerts(command) => alerts::run(&api, &command, cli.output).await,
+        Command::Agents(args) => agents::run(&api, &args, cli.output).await,
         Command::Dashboard(command) => dashboard::run(&api, &command, cli.output).await,
         Command::Rules(command) => rules::run(&api, &command, cli.output).await,
         Command::Archive(command) => archive::run(&api, &command, cli.output).await,

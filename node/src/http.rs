@@ -101,7 +101,10 @@ fn api(Endpoints { access, ingest, queries, alerting, operator }: Endpoints) -> 
     let deletion = access.if_enabled(operator::routes::deletion(operator.clone()));
     let storage = access.if_enabled(operator::routes::storage(operator.clone()).merge(absent::snapshots()));
     vec![
-        (Right::Tenant(Scope::Write), ingest::protocols::routes(ingest)),
+        (Right::Tenant(Scope::Write), ingest::protocols::routes(ingest.clone())),
+        (Right::Tenant(Scope::Write), ingest::agents::sending(ingest.clone())),
+        (Right::Tenant(Scope::Read), ingest::agents::reading(ingest.clone())),
+        (Right::Tenant(Scope::Admin), ingest::agents::managing(ingest)),
         (Right::Nothing, ingest::protocols::greetings()),
         (Right::Tenant(Scope::Read), prometheus::routes::routes(queries)),
         (Right::Tenant(Scope::Read), absent::routes()),

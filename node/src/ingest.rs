@@ -5,11 +5,14 @@
 //!   What needs one node to decide is in `owners/`.
 //! * `intake.rs` knows no protocol: it checks series and samples, cuts them into one batch per shard, and writes them. `store.rs` calls it,
 //!   and has the answers that senders get if it fails.
+//! * `agents.rs` has the API of the fleet, and `dictionaries.rs` what the rows of agents refer to.
 //! * `own.rs` is for what the node makes itself, `gate.rs` for more than it can take, `delays.rs` knows how late samples arrive,
 //!   and `usage.rs` writes down who sent and asked how much.
 
+pub(crate) mod agents;
 pub(crate) mod canary;
 pub(crate) mod delays;
+pub(crate) mod dictionaries;
 pub(crate) mod gate;
 mod in_place;
 pub(crate) mod intake;
@@ -31,6 +34,7 @@ use saturn_model::Memory;
 use tokio::runtime::Handle;
 
 use crate::ingest::delays::Delays;
+use crate::ingest::dictionaries::Dictionaries;
 use crate::ingest::gate::Gate;
 use crate::ingest::intake::KnownSeries;
 use crate::ingest::metrics::WriteMetrics;
@@ -46,6 +50,7 @@ pub(crate) async fn look_after(ingest: Ingest) {
         ingest.gate.follow(),
         ingest.known.forget_unused(),
         ingest.owners.forget_unused(),
+        owners::fleet::keep(&ingest),
         usage::keep(ingest.clone())
     );
 }
@@ -63,6 +68,7 @@ pub(crate) struct Ingest {
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) gate: Arc<Gate>,
     pub(crate) settings: Arc<KnownSettings>,
+    pub(crate) dictionaries: Arc<Dictionaries>,
     pub(crate) owners: Arc<Owners>,
     /// The threads that store what was read. They get less time than those that answer clients.
     pub(crate) work: Handle,

@@ -37,6 +37,7 @@ use crate::config::Config;
 use crate::http::{self, Endpoints};
 use crate::ingest::canary::Canary;
 use crate::ingest::delays::Delays;
+use crate::ingest::dictionaries::Dictionaries;
 use crate::ingest::gate::Gate;
 use crate::ingest::intake::KnownSeries;
 use crate::ingest::metrics::WriteMetrics;
@@ -454,6 +455,7 @@ impl Node {
             gate,
             settings: Arc::default(),
             owners: Arc::default(),
+            dictionaries: Arc::new(Dictionaries::new(self.memory.bytes_max() / 4)),
             work: work.clone(),
             reads: Arc::clone(&self.reads),
         };

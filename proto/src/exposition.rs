@@ -72,7 +72,7 @@ impl Line {
 }
 
 /// Whether a name needs no quotes. Besides letters, digits and `_`, it may have `allowed`.
-pub(crate) fn is_plain(name: &str, allowed: char) -> bool {
+pub fn is_plain(name: &str, allowed: char) -> bool {
     name.starts_with(|first: char| !first.is_ascii_digit())
         && name.chars().all(|next| next.is_ascii_alphanumeric() || next == '_' || next == allowed)
 }
@@ -113,7 +113,10 @@ fn parse_labels<'a>(
 }
 
 /// The text up to the closing quote, and what follows it.
-pub(crate) fn parse_text(text: &str) -> Result<(String, &str), &'static str> {
+///
+/// # Errors
+/// If there is no such quote.
+pub fn parse_text(text: &str) -> Result<(String, &str), &'static str> {
     let (mut value, mut chars) = (String::new(), text.char_indices());
     loop {
         match chars.next().ok_or("a quote is not closed")? {
@@ -128,8 +131,8 @@ pub(crate) fn parse_text(text: &str) -> Result<(String, &str), &'static str> {
     }
 }
 
-/// Appends a sample as a line of OpenMetrics.
-pub fn put_line(text: &mut String, labels: &Labels, value: f64, timestamp_ms: i64) {
+/// Appends a series and its value.
+pub fn put_sample(text: &mut String, labels: &Labels, value: f64) {
     let quoted =
         |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
     let metric = labels.metric_name();
@@ -152,9 +155,25 @@ pub fn put_line(text: &mut String, labels: &Labels, value: f64, timestamp_ms: i6
         // The shortest text that is read as the same number.
         _ => format!("{value:?}"),
     };
+    text.push_str(&format!(" {value}"));
+}
+
+/// Appends a sample as a line of OpenMetrics.
+pub fn put_line(text: &mut String, labels: &Labels, value: f64, timestamp_ms: i64) {
+    put_sample(text, labels, value);
     let sign = if timestamp_ms < 0 { "-" } else { "" };
     let ms = timestamp_ms.unsigned_abs();
-    text.push_str(&format!(" {value} {sign}{}.{:03}\n", ms / 1000, ms % 1000));
+    text.push_str(&format!(" {sign}{}.{:03}\n", ms / 1000, ms % 1000));
+}
+
+/// `le` and `quantile` as Prometheus 3 writes them when it scrapes: `1.0`, `0.05`, `1e+06`.
+pub fn bound_text(bound: f64) -> String {
+    let scientific = format!("{bound:e}");
+    match scientific.split_once('e').map(|(digits, power)| (digits, power.parse().unwrap_or(0_i32))) {
+        Some((_, -4..6)) => format!("{:?}", bound + 0.0),
+        Some((digits, power)) => format!("{digits}e{power:+03}"),
+        None => format!("{bound:+}").replace("inf", "Inf"),
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //!   written out as 1.0.
 //! * [`remote_read`]: its counterpart, sampled and streamed.
 //! * [`senders`]: all other protocols in which samples come; [`relabel`]: Prometheus's rules that change their labels.
+//! * [`rounds`]: what agents spool and send; [`fleet`]: their heartbeats.
 //! * [`blocks`]: the files of Prometheus's storage, for imports.
 //! * [`histogram`]: the message of a native histogram in both; [`notes`]: those of exemplars and metadata.
 //! * [`snappy`]: block decompression that checks the claimed size before allocating.
@@ -19,6 +20,7 @@ pub mod blocks;
 pub mod convert;
 pub mod exposition;
 mod fields;
+pub mod fleet;
 pub mod histogram;
 pub mod histogram_chunks;
 pub mod notes;
@@ -28,6 +30,7 @@ pub mod remote_read;
 pub mod remote_write;
 pub mod remote_write2;
 pub mod report;
+pub mod rounds;
 pub mod senders;
 pub mod snappy;
 pub mod varint;

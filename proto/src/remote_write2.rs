@@ -16,6 +16,13 @@ use crate::histogram::PbHistogram;
 use crate::remote_write::{SeriesContents, walk_sample};
 use crate::varint::take_varint;
 
+/// In an answer, what was written: samples, histograms, exemplars.
+pub const WRITTEN_HEADERS: [&str; 3] = [
+    "x-prometheus-remote-write-samples-written",
+    "x-prometheus-remote-write-histograms-written",
+    "x-prometheus-remote-write-exemplars-written",
+];
+
 /// Fields of `Request`.
 const SYMBOLS: u64 = 4;
 const TIMESERIES: u64 = 5;

@@ -11,7 +11,7 @@ mod influx;
 mod json;
 mod message;
 mod otlp;
-mod points;
+pub(crate) mod points;
 mod remote_write;
 mod settings;
 mod statsd;
@@ -21,6 +21,7 @@ mod text;
 use std::sync::Arc;
 
 pub use encoding::Encoding;
+pub use otlp::answer::{Exported, GRPC_EXPORT_PATH, unframe};
 pub use points::{DecodeError, Kind, Point, Points, Refusals, Value};
 use saturn_model::Memory;
 pub use settings::{HaPairs, Settings, duration};
@@ -34,6 +35,8 @@ pub enum Format {
     RemoteWrite,
     /// Prometheus remote-write 2.0.
     RemoteWrite2,
+    /// The rows of an agent. Here they must have all of their dictionaries with them.
+    Rows,
     /// OpenTelemetry, as protobuf.
     Otlp,
     /// OpenTelemetry, as JSON.
@@ -72,6 +75,8 @@ impl Format {
         match self {
             Self::RemoteWrite => remote_write::decode(body, points),
             Self::RemoteWrite2 => remote_write::decode_2(body, points),
+            Self::Rows if crate::rounds::read_rows(body, &(), points)?.is_empty() => Ok(()),
+            Self::Rows => Err(crate::WireError::Invalid("a row has no dictionary".into()).into()),
             Self::Otlp => otlp::decode(body, points),
             Self::OtlpJson => otlp::decode_json(body, points),
             Self::Influx { precision_ns, database } => {
@@ -110,6 +115,7 @@ pub fn fuzz(body: &[u8]) {
     for format in [
         Format::RemoteWrite,
         Format::RemoteWrite2,
+        Format::Rows,
         Format::Otlp,
         Format::OtlpJson,
         Format::Influx { precision_ns: None, database: String::new() },
@@ -125,7 +131,7 @@ pub fn fuzz(body: &[u8]) {
     ] {
         let _ = format.decode(body, &mut points);
     }
-    let mut statsd = Statsd::new(Dialect::Statsd);
+    let mut statsd = Statsd::new(Dialect::Statsd, BYTES_MAX);
     let _ = statsd.decode(body, &mut points).and_then(|()| statsd.flush(&mut points));
     for (labels, _) in points.iter() {
         assert!(saturn_model::Labels::from_encoded(labels).is_ok(), "invalid labels {labels:?}");

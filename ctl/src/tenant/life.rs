@@ -120,7 +120,7 @@ pub(super) async fn delete(api: &Api, args: &Delete) -> anyhow::Result<Exit> {
     let (name, path, operator) = (&args.name, path_of(&args.name)?, api.as_operator());
     let Belongings { series, namespaces, keys } = Belongings::find(&operator, name).await?;
     tell(&format!(
-        "tenant {name}: all samples ({series} active series), {}, {}, and its notification settings\n",
+        "tenant {name}: all samples ({series} active series), {}, {}, its inventory of agents, and its notification settings\n",
         counted(namespaces.len(), "rule namespace"),
         counted(keys.len(), "API key"),
     ));
@@ -137,6 +137,7 @@ pub(super) async fn delete(api: &Api, args: &Delete) -> anyhow::Result<Exit> {
         operator.plain((Method::DELETE, &path), Some(name), String::new()).await?;
     }
     operator.plain((Method::DELETE, alerts::live::CONFIGURATION), Some(name), String::new()).await?;
+    operator.plain((Method::DELETE, "/api/v1/admin/agents"), Some(name), String::new()).await?;
     for key in &keys {
         let _: RevokedKeyReport = api.operate(&format!("{KEYS}/{}/revoke", key.id), &[]).await?;
     }

@@ -32,6 +32,16 @@ fn invalid<T>(reason: impl Into<String>) -> Result<T, InvalidHistogram> {
 }
 
 impl Histogram {
+    /// Merges exponential buckets until the schema is at most this one, or the lowest there is.
+    pub fn lower_schema_to(&mut self, schema: i32) {
+        let levels = self.schema - schema.max(*SCHEMAS.start());
+        if levels > 0 {
+            self.schema -= levels;
+            (self.positive, self.negative) =
+                (reduced(&self.positive, levels), reduced(&self.negative, levels));
+        }
+    }
+
     /// Whether it has more than [`BUCKETS_MAX`] buckets or bounds.
     pub fn is_too_large(&self) -> bool {
         self.positive.counts.len() + self.negative.counts.len() > BUCKETS_MAX

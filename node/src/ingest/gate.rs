@@ -7,6 +7,7 @@
 //! node serves in a moment: nobody waits for long.
 
 use std::num::NonZero;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
@@ -24,6 +25,8 @@ pub(crate) struct Gate {
     line: Line,
     cores: usize,
     queue_max: Gauge,
+    /// Moments since the last one in which the line never was empty.
+    calm: AtomicU32,
 }
 
 impl Gate {
@@ -34,12 +37,22 @@ impl Gate {
         registry.register("writes_running", "Write requests that the cores work on", running.clone());
         let help = "Write requests that may wait for a core; others are refused";
         registry.register("writes_waiting_max", help, queue_max.clone());
-        Self { line: Line::new((cores, cores * QUEUE_MAX), running), cores, queue_max }
+        Self { line: Line::new((cores, cores * QUEUE_MAX), running), cores, queue_max, calm: u32::MAX.into() }
     }
 
     /// Whether a write may wait for a place.
     pub(crate) fn check(&self, standing: &Standing) -> Result<(), LineIsFull> {
         self.line.check(standing)
+    }
+
+    /// Whether writes had to wait all the time, a moment ago.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.calm.load(Ordering::Relaxed) == 0
+    }
+
+    /// At how many times real time agents may send their backlogs: slowly for a minute after the node was busy.
+    pub(crate) fn replay_rate(&self) -> u32 {
+        if WAIT_MAX * self.calm.load(Ordering::Relaxed) < Duration::from_mins(1) { 2 } else { 10 }
     }
 
     /// Stands in the line from now on, and waits for a place.
@@ -54,6 +67,9 @@ impl Gate {
     pub(crate) async fn follow(&self) {
         loop {
             let served = self.line.take_pace().unwrap_or(usize::MAX);
+            let calm =
+                if served == usize::MAX { self.calm.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
+            self.calm.store(calm, Ordering::Relaxed);
             let queue_max = served.clamp(self.cores * QUEUE_MIN, self.cores * QUEUE_MAX);
             self.line.set_queue_max(queue_max);
             self.queue_max.set(i64::try_from(queue_max).unwrap_or(i64::MAX));

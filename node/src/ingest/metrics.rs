@@ -23,6 +23,8 @@ pub(crate) enum WriteOutcome {
     OverLimit,
     /// The client hung up before the answer.
     Abandoned,
+    /// Rows of an agent, which sends them again with their dictionaries.
+    UnknownDictionary,
 }
 
 impl EncodeLabelValue for WriteOutcome {
@@ -34,6 +36,7 @@ impl EncodeLabelValue for WriteOutcome {
             Self::Unavailable => "unavailable",
             Self::OverLimit => "over_limit",
             Self::Abandoned => "abandoned",
+            Self::UnknownDictionary => "unknown_dictionary",
         })
     }
 }

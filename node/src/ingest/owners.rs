@@ -1,10 +1,14 @@
-//! What one node must decide for all, because senders reach any of them: the totals of deltas (`deltas.rs`, `total.rs`), and which replica of an HA pair
-//! counts (`pairs.rs`, `election.rs`). That node is the leader of a shard's Raft group, so there is at most one that a majority confirms.
+//! What one node must decide for all, because senders reach any of them: the totals of deltas (`deltas.rs`, `total.rs`), which replica of an HA pair
+//! counts (`pairs.rs`, `election.rs`), and the agents of a tenant (`fleet.rs`, `inventory.rs`, `rollout.rs`).
+//! That node is the leader of a shard's Raft group, so there is at most one that a majority confirms.
 
 pub(super) mod deltas;
 mod election;
+pub(super) mod fleet;
+pub(super) mod inventory;
 pub(super) mod known;
 pub(super) mod pairs;
+pub(super) mod rollout;
 mod total;
 
 use bytes::Bytes;
@@ -23,6 +27,8 @@ pub(crate) const MARK: &[u8] = b"ingest 1\n";
 enum Question {
     Add(deltas::Addition),
     Elect(pairs::Report),
+    /// JSON, like its answer: heartbeats get new fields.
+    Fleet(String),
 }
 
 /// Asks the owner of a key. A question may arrive twice.
@@ -50,9 +56,10 @@ pub(crate) async fn answer(
     let lead = store.serving.cluster.leads().into_iter().find(|lead| Some(lead.shard) == shard);
     let lead = lead.ok_or("another node leads the shard now")?;
     let answering = async move {
-        let Owners { totals, elections } = &*store.ingest.owners;
+        let Owners { totals, elections, .. } = &*store.ingest.owners;
         let answer = match question {
             Question::Add(addition) => postcard::to_allocvec(&totals.add(&store, lead, addition).await?),
+            Question::Fleet(request) => postcard::to_allocvec(&fleet::answer(&store, lead, &request).await?),
             Question::Elect(report) => postcard::to_allocvec(&elections.hear(&store, lead, report).await?),
         };
         answer.map(Bytes::from).map_err(Refused::unavailable)

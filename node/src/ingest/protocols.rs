@@ -10,6 +10,8 @@ mod text;
 
 use axum::Router;
 use axum::routing::{MethodRouter, get, post};
+use saturn_proto::rounds::ROWS_PATH;
+use saturn_proto::senders::GRPC_EXPORT_PATH;
 
 use super::Ingest;
 
@@ -21,7 +23,7 @@ fn at<S: Clone + Send + Sync + 'static>(paths: &[&str], answer: &MethodRouter<S>
 pub(crate) fn routes(ingest: Ingest) -> Router {
     let pushgateway = post(text::push).put(text::push).delete(text::delete);
     otlp_routes()
-        .merge(at(&["/api/v1/write", "/api/v1/push"], &post(remote_write::write)))
+        .merge(at(&["/api/v1/write", "/api/v1/push", ROWS_PATH], &post(remote_write::write)))
         .merge(at(&["/write", "/influx/write"], &post(influx::write_1)))
         .merge(at(
             &["/api/v2/write", "/influx/api/v2/write", "/api/v1/push/influx/write"],
@@ -41,7 +43,7 @@ pub(crate) fn otlp_routes() -> Router<Ingest> {
         &["/v1/metrics", "/otlp/v1/metrics", "/api/v1/otlp/v1/metrics", "/opentelemetry/v1/metrics"],
         &post(otlp::http),
     )
-    .route("/opentelemetry.proto.collector.metrics.v1.MetricsService/Export", post(otlp::grpc))
+    .route(GRPC_EXPORT_PATH, post(otlp::grpc))
 }
 
 /// What InfluxDB's clients ask before they write. The answers are the same for everybody.

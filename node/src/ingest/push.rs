@@ -13,10 +13,13 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use saturn_model::TakenMemory;
+use saturn_proto::fleet::LANE_HEADER;
+use saturn_proto::rounds::read_rows;
 use saturn_proto::senders::{Encoding, Format};
 use saturn_query_frontend::{Place, Standing};
 use tokio::sync::oneshot;
 
+use super::dictionaries::OfTenant;
 use super::in_place::{self, Protocol};
 use super::intake::Written;
 use super::metrics::WriteOutcome;
@@ -33,7 +36,7 @@ pub(super) type Framing = fn(Bytes, Encoding) -> Result<(Bytes, Encoding), Refus
 
 /// See the module's description.
 pub(super) struct Push {
-    ingest: Ingest,
+    pub(super) ingest: Ingest,
     pub(super) parts: Parts,
     body: Body,
     /// The name of the body's compression.
@@ -107,6 +110,11 @@ impl Push {
             running_max: usize::MAX,
         };
         ingest.gate.check(&standing)?;
+        if parts.headers.get(LANE_HEADER).is_some_and(|lane| lane == "replay") && ingest.gate.is_busy() {
+            return Err(Refused::unavailable(
+                "this node is busy, and takes fresh samples first; try again later",
+            ));
+        }
         let (body, memory) =
             read_body(body, tenant.limits.write_body_bytes_max, &ingest.memory).await.map_err(refuse_body)?;
         let (message, place) = (framing(body, encoding)?, ingest.gate.place(standing));
@@ -159,7 +167,20 @@ async fn decode_and_write(
             .await;
     }
     let mut points = store.room(bytes_max);
-    format.decode(&request, &mut points)?;
+    if format == Format::Rows {
+        let missing =
+            read_rows(&request, &OfTenant(&store.ingest.dictionaries, &store.tenant.id), &mut points)?;
+        if !missing.is_empty() {
+            let ids: String = missing.iter().take(1000).map(|id| format!("\n{id:032x}")).collect();
+            let refused = Refused::new(
+                StatusCode::CONFLICT,
+                format!("send the rows again with these dictionaries:{ids}"),
+            );
+            return Err(Refused { outcome: WriteOutcome::UnknownDictionary, ..refused });
+        }
+    } else {
+        format.decode(&request, &mut points)?;
+    }
     drop(request);
     points::write(store, &Arc::new(points), Sender::Only).await
 }

@@ -3,6 +3,7 @@
 //! This file goes through resources, scopes and metrics. `names.rs` and `attributes.rs` make labels, `data_points.rs` samples. JSON is turned into
 //! protobuf first (`json.rs`), whose table also names the fields behind the numbers here.
 
+pub(super) mod answer;
 mod attributes;
 mod data_points;
 mod json;

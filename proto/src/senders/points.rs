@@ -258,7 +258,7 @@ impl Points {
     }
 
     /// Counts memory, or work that is as much.
-    pub(super) fn charge(&mut self, more: usize) -> Result<(), DecodeError> {
+    pub(crate) fn charge(&mut self, more: usize) -> Result<(), DecodeError> {
         let (bytes, bytes_max) = (self.bytes + more, self.bytes_max);
         if bytes > bytes_max {
             return Err(WireError::TooLarge {

@@ -15,8 +15,6 @@ use super::tags::Tags;
 
 /// A series is written for so long after its last line.
 const IDLE_MAX_MS: i64 = 5 * 60_000;
-/// Memory of all series. Beyond it, lines that need more are refused.
-const BYTES_MAX: usize = 128 << 20;
 /// Memory of a series without its labels, and of a bucket or a member of a set, roughly.
 const SERIES_BYTES: usize = 200;
 const ENTRY_BYTES: usize = 24;
@@ -41,6 +39,7 @@ pub struct Statsd {
     /// By the canonical encoding of their labels.
     series: HashMap<String, Series>,
     bytes: usize,
+    bytes_max: usize,
     members: RandomState,
 }
 
@@ -78,9 +77,9 @@ struct Line<'a> {
 }
 
 impl Statsd {
-    /// Without any series.
-    pub fn new(dialect: Dialect) -> Self {
-        Self { dialect, series: HashMap::new(), bytes: 0, members: RandomState::new() }
+    /// Without any series. Once they take `bytes_max` of memory, lines that need more are refused.
+    pub fn new(dialect: Dialect, bytes_max: usize) -> Self {
+        Self { dialect, series: HashMap::new(), bytes: 0, bytes_max, members: RandomState::new() }
     }
 
     /// Takes in some lines. Only those with a time of their own become points at once.
@@ -106,8 +105,12 @@ impl Statsd {
             labels.clear();
             tags.encode(&mut labels);
             let is_new = !self.series.contains_key(&labels);
-            if self.bytes > BYTES_MAX && (is_new || line.kind == "s") || self.bytes > 2 * BYTES_MAX {
-                return Err("the listener has 128 MiB of series: look for a tag with many values".into());
+            if self.bytes > self.bytes_max && (is_new || line.kind == "s") || self.bytes > 2 * self.bytes_max
+            {
+                return Err(Skip::Refused(format!(
+                    "the listener has {} MiB of series: look for a tag with many values",
+                    self.bytes_max >> 20
+                )));
             }
             let wanted = std::mem::discriminant(&fresh);
             if is_new {

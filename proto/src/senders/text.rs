@@ -5,7 +5,7 @@ use saturn_model::{Exemplar, Labels, METRIC_NAME, MetricType, TimestampMs};
 use super::message::Item;
 use super::points::{DecodeError, Kind, Point, Points, Skip, ms_of_seconds, utf8};
 use super::tags::{Rank, Tags};
-use crate::exposition::{Line, parse_text};
+use crate::exposition::{Line, bound_text, parse_text};
 use crate::fields::Fields;
 
 /// Which of Prometheus's formats a body has.
@@ -247,15 +247,5 @@ impl Reader {
         } else {
             Ok(())
         }
-    }
-}
-
-/// `le` and `quantile` as Prometheus 3 writes them when it scrapes: `1.0`, `0.05`, `1e+06`.
-fn bound_text(bound: f64) -> String {
-    let scientific = format!("{bound:e}");
-    match scientific.split_once('e').map(|(digits, power)| (digits, power.parse().unwrap_or(0_i32))) {
-        Some((_, -4..6)) => format!("{:?}", bound + 0.0),
-        Some((digits, power)) => format!("{digits}e{power:+03}"),
-        None => format!("{bound:+}").replace("inf", "Inf"),
     }
 }

@@ -79,7 +79,7 @@ fn pushed_text() -> Result<()> {
 #[test]
 fn datagrams_of_statsd() -> Result<()> {
     each_case("statsd-cases.json", |case| {
-        let (mut points, mut statsd) = (room(json!({}))?, Statsd::new(Dialect::Statsd));
+        let (mut points, mut statsd) = (room(json!({}))?, Statsd::new(Dialect::Statsd, 1 << 20));
         items(&case["datagrams"])
             .iter()
             .try_for_each(|datagram| statsd.decode(text(datagram).as_bytes(), &mut points))?;

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use saturn_cluster::Lead;
-use saturn_model::{Fingerprint, Labels};
+use saturn_model::{Fingerprint, Labels, TenantId};
 use saturn_proto::senders::Points;
 
 use super::election::Election;
+use super::inventory::Inventory;
 use super::total::Total;
 
 /// What is not used for so long leaves memory.
@@ -20,6 +21,15 @@ const UNUSED_FOR: Duration = Duration::from_secs(600);
 pub(crate) struct Owners {
     pub(super) totals: Totals,
     pub(super) elections: Elections,
+    pub(super) fleets: Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<Option<Fleet>>>>>,
+}
+
+/// The agents of a tenant.
+pub(super) struct Fleet {
+    pub(super) lead: Lead,
+    pub(super) inventory: Inventory,
+    /// When their series were last written.
+    pub(super) written_at: Option<Instant>,
 }
 
 impl Owners {

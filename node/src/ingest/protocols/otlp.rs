@@ -10,12 +10,11 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
-use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use prost::Message;
-use saturn_proto::senders::{Encoding, Format};
+use saturn_proto::senders::{Exported, Format, unframe};
 use serde_json::json;
 
 use crate::ingest::intake::Written;
@@ -23,21 +22,6 @@ use crate::ingest::push::Push;
 use crate::ingest::store::Refused;
 
 const PROTOBUF: &str = "application/x-protobuf";
-
-/// `ExportMetricsServiceResponse`
-#[derive(Message)]
-struct Exported {
-    #[prost(message, tag = "1")]
-    partial_success: Option<PartialSuccess>,
-}
-
-#[derive(Message)]
-struct PartialSuccess {
-    #[prost(uint64, tag = "1")]
-    rejected_data_points: u64,
-    #[prost(string, tag = "2")]
-    error_message: String,
-}
 
 /// `google.rpc.Status`
 #[derive(Message)]
@@ -66,14 +50,8 @@ struct RetryInfo {
     seconds: u64,
 }
 
-impl Exported {
-    fn of(Written { rejects, .. }: &Written) -> Self {
-        let partly = || PartialSuccess {
-            rejected_data_points: rejects.samples as u64,
-            error_message: rejects.texts.join("; "),
-        };
-        Self { partial_success: (rejects.series > 0).then(partly) }
-    }
+fn exported(Written { rejects, .. }: Written) -> Exported {
+    Exported::new(rejects.samples, &rejects.texts)
 }
 
 impl Status {
@@ -106,17 +84,12 @@ pub(super) async fn http(push: Push) -> Response {
         ))),
     };
     let is_protobuf = matches!(format, Ok(Format::Otlp));
-    match push.store(format).await.map(|written| Exported::of(&written)) {
+    match push.store(format).await.map(exported) {
         Ok(exported) if is_protobuf => ([(CONTENT_TYPE, PROTOBUF)], exported.encode_to_vec()).into_response(),
         Err(refused) if is_protobuf => {
             refused.with(([(CONTENT_TYPE, PROTOBUF)], Status::of(&refused).encode_to_vec()))
         }
-        Ok(Exported { partial_success: None }) => Json(json!({})).into_response(),
-        Ok(Exported { partial_success: Some(partly) }) => {
-            let (count, text) = (partly.rejected_data_points.to_string(), partly.error_message);
-            Json(json!({"partialSuccess": {"rejectedDataPoints": count, "errorMessage": text}}))
-                .into_response()
-        }
+        Ok(exported) => Json(exported.to_json()).into_response(),
         Err(refused) => {
             refused.with(Json(json!({"code": Status::of(&refused).code, "message": refused.text})))
         }
@@ -131,18 +104,14 @@ pub(super) async fn grpc(mut push: Push) -> Response {
         )
             .into_response();
     }
-    (push.encoding, push.framing) = (push.header("grpc-encoding"), unframe);
+    push.encoding = push.header("grpc-encoding");
+    push.framing = |body, encoding| unframe(&body, encoding).map_err(Refused::invalid);
     let content_type = [(CONTENT_TYPE, "application/grpc")];
     match push.store(Ok(Format::Otlp)).await {
         Ok(written) => {
-            let message = Exported::of(&written).encode_to_vec();
-            let len = u32::try_from(message.len()).expect("it names ten points at most");
             let mut trailers = HeaderMap::new();
             trailers.insert("grpc-status", HeaderValue::from(0));
-            let frames = [
-                Frame::data(Bytes::from([&[0][..], &len.to_be_bytes(), &message].concat())),
-                Frame::trailers(trailers),
-            ];
+            let frames = [Frame::data(exported(written).framed()), Frame::trailers(trailers)];
             (content_type, Body::new(StreamBody::new(futures::stream::iter(frames.map(Ok::<_, Infallible>)))))
                 .into_response()
         }
@@ -158,15 +127,5 @@ pub(super) async fn grpc(mut push: Push) -> Response {
             ];
             (content_type, headers).into_response()
         }
-    }
-}
-
-/// A message of gRPC: whether it is compressed, its length, and its bytes.
-fn unframe(body: Bytes, encoding: Encoding) -> Result<(Bytes, Encoding), Refused> {
-    match body.split_first_chunk::<5>() {
-        Some(([is_compressed, len @ ..], message)) if u32::from_be_bytes(*len) as usize == message.len() => {
-            Ok((body.slice_ref(message), if *is_compressed == 0 { Encoding::Identity } else { encoding }))
-        }
-        _ => Err(Refused::invalid("the request is not one message of gRPC")),
     }
 }

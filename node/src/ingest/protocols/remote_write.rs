@@ -1,25 +1,22 @@
-//! Remote-write 1.0 and 2.0.
+//! Remote-write 1.0 and 2.0, and the rows of agents, which get the answers of 2.0.
 
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
+use saturn_proto::fleet::REPLAY_RATE_HEADER;
+use saturn_proto::remote_write2::WRITTEN_HEADERS;
+use saturn_proto::rounds::ROWS_TYPE;
 use saturn_proto::senders::Format;
 
 use crate::ingest::push::{Push, plain_answer};
 use crate::ingest::store::Refused;
-
-/// What was written of a request of 2.0: samples, histograms, exemplars.
-const WRITTEN_HEADERS: [&str; 3] = [
-    "x-prometheus-remote-write-samples-written",
-    "x-prometheus-remote-write-histograms-written",
-    "x-prometheus-remote-write-exemplars-written",
-];
 
 pub(super) async fn write(mut push: Push) -> Response {
     if push.encoding.is_empty() {
         push.encoding = "snappy".to_owned();
     }
     let (format, is_vmagent) = (format(&push), push.header("user-agent").starts_with("vmagent"));
-    let is_2 = matches!(format, Ok(Format::RemoteWrite2));
+    let is_2 = matches!(format, Ok(Format::RemoteWrite2 | Format::Rows));
+    let replay_rate = push.ingest.gate.replay_rate();
     let answer = push.store(format).await.map_err(|refused| match refused.status {
         // It would repeat the request for ever, and send nothing else.
         StatusCode::PAYLOAD_TOO_LARGE if is_vmagent => Refused::invalid(refused.text),
@@ -34,6 +31,7 @@ pub(super) async fn write(mut push: Push) -> Response {
         ]
     });
     let mut response = plain_answer(answer, StatusCode::NO_CONTENT);
+    response.headers_mut().insert(REPLAY_RATE_HEADER, replay_rate.into());
     if is_2 {
         for (name, count) in WRITTEN_HEADERS.into_iter().zip(counts) {
             response.headers_mut().insert(name, HeaderValue::from(count));
@@ -55,6 +53,7 @@ fn format(push: &Push) -> Result<Format, Refused> {
             Ok(Format::RemoteWrite)
         }
         ["application/x-protobuf", "proto=io.prometheus.write.v2.request"] => Ok(Format::RemoteWrite2),
+        [ROWS_TYPE] => Ok(Format::Rows),
         _ => Err(Refused::unsupported(format!(
             "content type {text:?} is not supported: expected application/x-protobuf \
              (prometheus.WriteRequest or io.prometheus.write.v2.Request)"

@@ -13,6 +13,8 @@ use super::{GATHERED_BYTES, Source, refuse};
 use crate::config::sources::{LineProtocol, ListenerConfig};
 use crate::ingest::owners::deltas::Sender;
 
+/// Memory of all series of a StatsD listener.
+const STATSD_BYTES_MAX: usize = 128 << 20;
 /// The round of protocols whose lines are samples.
 const ROUND: Duration = Duration::from_millis(250);
 
@@ -38,8 +40,12 @@ impl Decoder {
 
 pub(super) async fn run(source: Source, config: ListenerConfig, mut lines: Lines) {
     let (mut decoder, round) = match config.protocol {
-        LineProtocol::Statsd => (Decoder::Statsd(Statsd::new(Dialect::Statsd)), config.interval),
-        LineProtocol::Dogstatsd => (Decoder::Statsd(Statsd::new(Dialect::Dogstatsd)), config.interval),
+        LineProtocol::Statsd => {
+            (Decoder::Statsd(Statsd::new(Dialect::Statsd, STATSD_BYTES_MAX)), config.interval)
+        }
+        LineProtocol::Dogstatsd => {
+            (Decoder::Statsd(Statsd::new(Dialect::Dogstatsd, STATSD_BYTES_MAX)), config.interval)
+        }
         LineProtocol::Graphite => (Decoder::Samples(Format::Graphite), ROUND),
         LineProtocol::Influx => {
             (Decoder::Samples(Format::Influx { precision_ns: None, database: String::new() }), ROUND)

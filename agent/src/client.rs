@@ -1,0 +1,177 @@
+//! Requests with the credentials of one `http_config`. Files with secrets and certificates take effect when they change.
+
+mod tls;
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context as _, anyhow, ensure};
+use reqwest::redirect::Policy;
+use reqwest::{Method, NoProxy, Proxy, RequestBuilder, Response};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::config::http::{Http, OAuth2};
+use crate::config::units::Address;
+
+/// Of a request that has no other.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// Of any answer: no server may kill the agent.
+pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
+
+pub(crate) fn text_or_file(text: &Option<String>, file: &Option<PathBuf>) -> anyhow::Result<Option<String>> {
+    let Some(file) = file else { return Ok(text.clone()) };
+    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    Ok(Some(text.trim().to_owned()))
+}
+
+/// A text, a number or a truth value as it is written; nothing for all else.
+pub(crate) fn text_of(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Number(_) | Value::Bool(_) => value.to_string(),
+        _ => String::new(),
+    }
+}
+
+/// Empty if there is none.
+pub(crate) fn header<'a>(headers: &'a http::HeaderMap, name: &str) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+/// Why a request failed, without the layers above that and without its address.
+pub(crate) fn cause(error: reqwest::Error) -> anyhow::Error {
+    anyhow!("{}", anyhow::Error::from(error.without_url()).root_cause())
+}
+
+/// Sends a request whose answer must be a 200.
+pub(crate) async fn send(request: RequestBuilder) -> anyhow::Result<Response> {
+    let response = request.send().await.map_err(cause)?;
+    ensure!(response.status() == 200, "server returned HTTP status {}", response.status());
+    Ok(response)
+}
+
+pub(crate) async fn body(response: &mut Response) -> anyhow::Result<Vec<u8>> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(cause)? {
+        ensure!(body.len() < BODY_BYTES_MAX, "the answer is over the limit of {} MiB", BODY_BYTES_MAX >> 20);
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
+}
+
+pub(crate) async fn json<T: DeserializeOwned>(mut response: Response) -> anyhow::Result<T> {
+    serde_json::from_slice(&body(&mut response).await?).context("invalid answer")
+}
+
+/// The beginning of an answer that says what is wrong, on one line.
+pub(crate) async fn complaint(mut response: Response) -> String {
+    let chunk = response.chunk().await.ok().flatten().unwrap_or_default();
+    format!("{}: {:.400}", response.status(), String::from_utf8_lossy(&chunk).trim().replace('\n', " "))
+}
+
+/// See the module's description.
+pub(crate) struct Client {
+    http: Http,
+    socket: Option<PathBuf>,
+    /// With the times at which the files of its certificates were changed.
+    built: RefCell<Option<(reqwest::Client, [Option<SystemTime>; 3])>>,
+    /// Of OAuth 2, and until when it is used.
+    token: tokio::sync::Mutex<Option<(String, Instant)>>,
+}
+
+impl Client {
+    pub(crate) fn new(http: &Http) -> Self {
+        Self { http: http.clone(), socket: None, built: RefCell::default(), token: Default::default() }
+    }
+
+    pub(crate) fn through_socket(http: &Http, socket: PathBuf) -> Self {
+        Self { socket: Some(socket), ..Self::new(http) }
+    }
+
+    fn current(&self) -> anyhow::Result<reqwest::Client> {
+        let Http { tls_config: tls, proxy_url, no_proxy, proxy_from_environment, follow_redirects, .. } =
+            &self.http;
+        let changed = tls.files().map(|file| file.as_ref()?.metadata().ok()?.modified().ok());
+        if let Some((client, _)) = self.built.borrow().as_ref().filter(|(_, known)| *known == changed) {
+            return Ok(client.clone());
+        }
+        let mut builder = reqwest::Client::builder()
+            .user_agent(concat!("saturn-agent/", env!("CARGO_PKG_VERSION")))
+            .tls_backend_preconfigured(tls::config(tls)?)
+            .redirect(if *follow_redirects == Some(false) { Policy::none() } else { Policy::default() })
+            .referer(false)
+            .pool_idle_timeout(Duration::from_mins(5))
+            .tcp_keepalive(Duration::from_secs(70));
+        if let Some(proxy) = proxy_url {
+            builder = builder.proxy(Proxy::all(proxy.0.clone())?.no_proxy(NoProxy::from_string(no_proxy)));
+        } else if !proxy_from_environment {
+            builder = builder.no_proxy();
+        }
+        if let Some(socket) = &self.socket {
+            builder = builder.unix_socket(socket.clone());
+        }
+        Ok(self.built.borrow_mut().insert((builder.build()?, changed)).0.clone())
+    }
+
+    pub(crate) async fn get(&self, address: &Address) -> anyhow::Result<RequestBuilder> {
+        self.request(Method::GET, address).await
+    }
+
+    pub(crate) async fn post(&self, address: &Address) -> anyhow::Result<RequestBuilder> {
+        self.request(Method::POST, address).await
+    }
+
+    async fn request(&self, method: Method, address: &Address) -> anyhow::Result<RequestBuilder> {
+        let http = &self.http;
+        let token = match &http.oauth2 {
+            Some(provider) => {
+                Some(Box::pin(self.token(provider)).await.context("cannot get a token by OAuth 2")?)
+            }
+            None => text_or_file(&http.bearer_token, &http.bearer_token_file)?,
+        };
+        let mut request = self.current()?.request(method, address.0.clone()).timeout(TIMEOUT);
+        for (name, header) in &http.http_headers {
+            let mut values = [&header.values[..], &header.secrets].concat();
+            for file in &header.files {
+                values.extend(text_or_file(&None, &Some(file.clone()))?);
+            }
+            request = values.into_iter().fold(request, |request, value| request.header(name, value));
+        }
+        Ok(if let Some(token) = token {
+            request.bearer_auth(token)
+        } else if let Some(basic) = &http.basic_auth {
+            let user = text_or_file(&basic.username.as_ref().map(text_of), &basic.username_file)?;
+            request.basic_auth(
+                user.unwrap_or_default(),
+                text_or_file(&basic.password.as_ref().map(text_of), &basic.password_file)?,
+            )
+        } else if let Some(other) = &http.authorization {
+            let secret = text_or_file(&other.credentials, &other.credentials_file)?.unwrap_or_default();
+            request
+                .header("authorization", format!("{} {secret}", other.r#type.as_deref().unwrap_or("Bearer")))
+        } else {
+            request
+        })
+    }
+
+    /// The grant of client credentials (RFC 6749, 4.4).
+    async fn token(&self, provider: &OAuth2) -> anyhow::Result<String> {
+        let mut known = self.token.lock().await;
+        if let Some((token, _)) = known.as_ref().filter(|(_, until)| Instant::now() < *until) {
+            return Ok(token.clone());
+        }
+        let mut form = provider.endpoint_params.clone();
+        form.insert("grant_type".into(), "client_credentials".into());
+        form.extend((!provider.scopes.is_empty()).then(|| ("scope".into(), provider.scopes.join(" "))));
+        let secret = text_or_file(&provider.client_secret, &provider.client_secret_file)?;
+        let client =
+            Self::new(&Http { tls_config: provider.tls_config.clone(), ..self.http.clone() }).current()?;
+        let request = client.post(provider.token_url.0.clone()).basic_auth(&provider.client_id, secret);
+        let answer: Value = json(send(request.form(&form).timeout(TIMEOUT)).await?).await?;
+        let token = answer["access_token"].as_str().context("the answer has no access_token")?;
+        let life = Duration::from_secs(answer["expires_in"].as_u64().unwrap_or(600).min(86_400));
+        Ok(known.insert((token.to_owned(), Instant::now() + life / 2)).0.clone())
+    }
+}

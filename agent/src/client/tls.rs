@@ -1,0 +1,120 @@
+//! Prometheus's `tls_config` for rustls.
+
+use std::sync::{Arc, LazyLock};
+
+use anyhow::{Context as _, bail, ensure};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+use super::text_or_file;
+use crate::config::http::Tls;
+
+/// They are read with the first connection that needs them: most targets have no TLS.
+static HOSTS_AUTHORITIES: LazyLock<RootCertStore> =
+    LazyLock::new(|| store(rustls_native_certs::load_native_certs().certs));
+
+fn store(certificates: Vec<CertificateDer<'static>>) -> RootCertStore {
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates(certificates);
+    store
+}
+
+fn certificates(pem: &str) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    let found: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
+    ensure!(!found.is_empty(), "tls_config names something that is not a certificate in PEM format");
+    Ok(found)
+}
+
+#[derive(Debug)]
+struct Verifier {
+    /// Instead of those of the host.
+    authorities: Option<RootCertStore>,
+    /// Instead of the one in the address.
+    name: Option<ServerName<'static>>,
+    trusts_anybody: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if !self.trusts_anybody {
+            let own = ParsedCertificate::try_from(own)?;
+            let authorities = self.authorities.as_ref().unwrap_or_else(|| &HOSTS_AUTHORITIES);
+            verify_server_cert_signed_by_trust_anchor(&own, authorities, chain, now, self.algorithms.all)?;
+            verify_server_name(&own, self.name.as_ref().unwrap_or(name))?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, own, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, own, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+pub(super) fn config(tls: &Tls) -> anyhow::Result<ClientConfig> {
+    let provider = aws_lc_rs::default_provider();
+    let verifier = Verifier {
+        authorities: text_or_file(&tls.ca, &tls.ca_file)?
+            .as_deref()
+            .map(certificates)
+            .transpose()?
+            .map(store),
+        name: tls
+            .server_name
+            .clone()
+            .map(ServerName::try_from)
+            .transpose()
+            .context("tls_config.server_name")?,
+        trusts_anybody: tls.insecure_skip_verify,
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let newest = [&rustls::version::TLS13];
+    let versions =
+        if tls.min_version.as_deref() == Some("TLS13") { &newest } else { rustls::DEFAULT_VERSIONS };
+    let builder = ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(versions)?;
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match (text_or_file(&tls.cert, &tls.cert_file)?, text_or_file(&tls.key, &tls.key_file)?)
+    {
+        (None, None) => builder.with_no_client_auth(),
+        (Some(certificate), Some(key)) => {
+            let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+                .ok()
+                .context("the key of tls_config is not in PEM format")?;
+            builder.with_client_auth_cert(certificates(&certificate)?, key)?
+        }
+        _ => bail!("tls_config needs both a certificate and its key"),
+    };
+    // Connections stay open.
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}

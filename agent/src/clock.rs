@@ -1,0 +1,69 @@
+//! The time of samples, and when the next round is due.
+
+use std::time::{Duration, SystemTime};
+
+pub(crate) fn ms(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
+
+pub(crate) fn unix_ms(time: SystemTime) -> i64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, ms)
+}
+
+pub(crate) fn now_ms() -> i64 {
+    unix_ms(SystemTime::now())
+}
+
+/// The id of a source, or a rank. It is the same on all hosts and in all versions.
+pub(crate) fn hash(parts: &[&str]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(parts.join("\0").as_bytes())
+}
+
+/// Ticks that keep their place within the interval over restarts, and follow the wall clock when it jumps.
+pub(crate) struct Schedule {
+    pub(crate) interval: Duration,
+    phase: u64,
+    last_ms: i64,
+}
+
+impl Schedule {
+    pub(crate) fn new(interval: Duration, phase: u64) -> Self {
+        Self { interval, phase, last_ms: 0 }
+    }
+
+    pub(crate) fn next_after(&self, now_ms: i64) -> i64 {
+        let interval_ms = ms(self.interval);
+        // A round that took its whole interval, such as a scrape that timed out, does not cost the next one.
+        if (interval_ms..=interval_ms + interval_ms / 2).contains(&(now_ms - self.last_ms)) {
+            return self.last_ms + interval_ms;
+        }
+        let next_ms = now_ms
+            + ((self.phase % interval_ms.cast_unsigned()).cast_signed() - now_ms).rem_euclid(interval_ms);
+        if next_ms == self.last_ms { next_ms + interval_ms } else { next_ms }
+    }
+
+    /// Waits for the next tick. Its time is the planned one if that is nearly true: regular steps take less space in the store.
+    pub(crate) async fn tick(&mut self) -> i64 {
+        let began_ms = now_ms();
+        let planned_ms = self.next_after(began_ms);
+        tokio::time::sleep(Duration::from_millis(u64::try_from(planned_ms - began_ms).unwrap_or_default()))
+            .await;
+        self.last_ms = planned_ms;
+        let real_ms = now_ms();
+        if (real_ms - planned_ms).abs() <= ms(self.interval) / 10 { planned_ms } else { real_ms }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_tick_comes_twice_and_a_jump_of_the_clock_delays_none() {
+        let schedule = Schedule { interval: Duration::from_secs(15), phase: 7, last_ms: 7_200_007 };
+        assert_eq!(schedule.next_after(7_200_006), 7_215_007);
+        assert_eq!(schedule.next_after(7_215_009), 7_215_007);
+        assert_eq!(schedule.next_after(3_600_008), 3_615_007);
+        assert_eq!(schedule.next_after(10_800_000), 10_800_007);
+    }
+}

@@ -1,0 +1,264 @@
+//! The configuration: a `prometheus.yml` with one more section. Unknown keys are errors; those that only a server needs are warnings.
+
+pub(crate) mod agent;
+pub(crate) mod discovery;
+pub(crate) mod http;
+pub(crate) mod job;
+mod remote;
+pub(crate) mod units;
+
+use std::collections::{BTreeMap, HashSet};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, ensure};
+use saturn_proto::relabel::Rule;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use agent::{Automatic, Profile, Settings, Wire};
+use job::{Global, Job};
+use units::{Address, Time};
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Config {
+    pub(crate) agent: Settings,
+    pub(crate) global: Global,
+    pub(crate) scrape_configs: Vec<Job>,
+    scrape_config_files: Vec<String>,
+    pub(crate) remote_write: Vec<RemoteWrite>,
+    rule_files: Option<IgnoredAny>,
+    alerting: Option<IgnoredAny>,
+    remote_read: Option<IgnoredAny>,
+    storage: Option<IgnoredAny>,
+    tracing: Option<IgnoredAny>,
+    runtime: Option<IgnoredAny>,
+    otlp: Option<IgnoredAny>,
+}
+
+/// A receiver that need not be Saturn.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RemoteWrite {
+    pub(crate) url: Address,
+    name: Option<String>,
+    pub(crate) remote_timeout: Option<Time>,
+    #[serde(default)]
+    pub(crate) headers: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(crate) write_relabel_configs: Vec<Rule>,
+    #[serde(default)]
+    pub(crate) protobuf_message: Wire,
+    queue_config: Option<IgnoredAny>,
+    metadata_config: Option<IgnoredAny>,
+    round_robin_dns: Option<IgnoredAny>,
+    pub(crate) send_exemplars: Option<bool>,
+    pub(crate) send_native_histograms: Option<bool>,
+    #[serde(flatten)]
+    pub(crate) http: http::Http,
+}
+
+impl RemoteWrite {
+    pub(crate) fn name(&self) -> String {
+        self.name.clone().unwrap_or_else(|| self.url.to_string())
+    }
+}
+
+/// Reads YAML. An error names the line and does not quote it: it may hold a secret.
+pub(crate) fn parse<T: DeserializeOwned + Default>(text: &str) -> anyhow::Result<T> {
+    if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
+        return Ok(T::default());
+    }
+    serde_saphyr::from_str(text).map_err(|error| anyhow!("{}", error.without_snippet()))
+}
+
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// A file with `${NAME}` replaced for each variable of the environment, and for `HOSTNAME`. Others stay: relabel rules name their groups so.
+pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let variables =
+        std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let variables = variables
+        .filter(|(name, _)| !name.contains(char::is_lowercase))
+        .chain([("HOSTNAME".to_owned(), host_name())]);
+    Ok(variables.fold(text, |text, (name, value)| text.replace(&format!("${{{name}}}"), &value)))
+}
+
+/// Whoever can change this file can run programs as the agent.
+pub(crate) fn ensure_trusted(path: &Path) -> anyhow::Result<()> {
+    let file = std::fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?;
+    ensure!(
+        [0, rustix::process::geteuid().as_raw()].contains(&file.uid()) && file.mode() & 0o022 == 0,
+        "other users can change {}, so the agent runs no script by it: use chown root and chmod go-w",
+        path.display()
+    );
+    Ok(())
+}
+
+impl Config {
+    /// Of the local text and, if there is one, the cluster's.
+    pub(crate) fn new(local: &str, remote: Option<&str>) -> anyhow::Result<Self> {
+        let mut config: Self = parse(local)?;
+        // A file of Prometheus does what it did there. It may well scrape a node_exporter.
+        if !config.remote_write.is_empty()
+            && !parse::<BTreeMap<String, IgnoredAny>>(local)?.contains_key("agent")
+        {
+            let agent = &mut config.agent;
+            (agent.host.profile, agent.containers, agent.pods) =
+                (Profile::Off, Automatic::Off, Automatic::Off);
+        }
+        for pattern in &config.scrape_config_files {
+            for path in glob::glob(pattern)?.flatten() {
+                let more: Self = parse(&read(&path)?).with_context(|| path.display().to_string())?;
+                config.scrape_configs.extend(more.scrape_configs);
+            }
+        }
+        if config.agent.instance.is_empty() {
+            config.agent.instance = host_name();
+        }
+        if let Some(text) = remote {
+            remote::overlay(&mut config, text)?;
+        }
+        config.complete()?;
+        config.check()?;
+        Ok(config)
+    }
+
+    fn complete(&mut self) -> anyhow::Result<()> {
+        let Self { agent, global, scrape_configs: jobs, .. } = self;
+        global.external_labels.append(&mut agent.labels);
+        global.scrape_interval = global.scrape_interval.or(agent.interval);
+        let is_daemon_set =
+            ["KUBERNETES_SERVICE_HOST", "NODE_NAME"].iter().all(|name| std::env::var_os(name).is_some());
+        if is_daemon_set
+            && agent.pods == Automatic::Auto
+            && jobs.iter().all(|job| job.kubernetes_sd_configs.is_empty())
+        {
+            jobs.push(parse(include_str!("config/pods.yml"))?);
+        }
+        jobs.iter_mut()
+            .try_for_each(|job| job.complete(global).with_context(|| format!("job {:?}", job.job_name)))
+    }
+
+    fn check(&self) -> anyhow::Result<()> {
+        let (agent, mut names) = (&self.agent, HashSet::new());
+        let jobs = self.scrape_configs.iter().map(|job| ("scrape_configs", job.job_name.clone()));
+        let receivers = self.remote_write.iter().map(|receiver| ("remote_write", receiver.name()));
+        for (list, name) in
+            jobs.chain(receivers).chain(agent.exec.iter().map(|script| ("exec", script.name.clone())))
+        {
+            ensure!(
+                names.insert((list, name.clone())),
+                "{list} has {name:?} twice: give each entry its own name"
+            );
+        }
+        agent.tenant.as_deref().map(saturn_model::TenantId::new).transpose()?;
+        ensure!(!self.global.external_labels.contains_key(""), "a label has no name");
+        ensure!(
+            agent.spool.max_bytes.0 >= 64 << 10,
+            "agent.spool.max_bytes is {}: expected 64KiB or more",
+            agent.spool.max_bytes.0
+        );
+        ensure!(
+            agent.group.is_none() || agent.listen.is_some(),
+            "agent.group needs agent.listen, where the peers reach this agent"
+        );
+        for rule in &agent.aggregate {
+            ensure!(!rule.outputs.is_empty(), "a rule of agent.aggregate has no outputs");
+            ensure!(
+                rule.by.is_empty() || rule.without.is_empty(),
+                "a rule of agent.aggregate has both by and without: choose one"
+            );
+        }
+        for script in &agent.exec {
+            let is_whole = script.command.first().is_some_and(|program| program.starts_with('/'));
+            ensure!(
+                is_whole,
+                "the command of script {} must begin with the full path of a program",
+                script.name
+            );
+        }
+        Ok(())
+    }
+
+    /// Of the host's rounds.
+    pub(crate) fn interval(&self) -> Duration {
+        self.agent.interval.unwrap_or(Time::seconds(15)).0
+    }
+
+    pub(crate) fn host_job(&self) -> &str {
+        self.agent.host.job.as_deref().unwrap_or("node")
+    }
+
+    pub(crate) fn warn_of_ignored_keys(&self) {
+        let Global {
+            evaluation_interval, rule_query_offset, query_log_file, scrape_failure_log_file, ..
+        } = self.global;
+        let of_servers = [
+            ("rule_files", self.rule_files),
+            ("alerting", self.alerting),
+            ("remote_read", self.remote_read),
+            ("storage", self.storage),
+            ("tracing", self.tracing),
+            ("runtime", self.runtime),
+            ("otlp", self.otlp),
+            ("evaluation_interval", evaluation_interval),
+            ("rule_query_offset", rule_query_offset),
+            ("query_log_file", query_log_file),
+            ("scrape_failure_log_file", scrape_failure_log_file),
+        ];
+        let of_queues = self.remote_write.iter().flat_map(|one| {
+            [
+                ("queue_config", one.queue_config),
+                ("metadata_config", one.metadata_config),
+                ("round_robin_dns", one.round_robin_dns),
+            ]
+        });
+        for (key, _) in of_servers.into_iter().chain(of_queues).filter(|(_, value)| value.is_some()) {
+            tracing::warn!(key, "the agent ignores this key of Prometheus");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_name_what_is_wrong() {
+        for (text, named) in [
+            ("agent: {intervall: 1s}", "intervall"),
+            ("agent:\n  interval: soon", "invalid duration \"soon\""),
+            ("agent: {endpoints: ['saturn:9090']}", "http://HOST:PORT"),
+            ("agent: {spool: {max_bytes: 3 apples}}", "invalid size"),
+            ("agent: {aggregate: [{match: a, interval: 1m, outputs: [median]}]}", "median"),
+            ("scrape_configs: [{job_name: a, ec2_sd_configs: []}]", "ec2_sd_configs"),
+            ("scrape_configs: [{job_name: a}, {job_name: a}]", "\"a\" twice"),
+            ("scrape_configs: [{job_name: a, scrape_interval: 1s, scrape_timeout: 2s}]", "greater than"),
+        ] {
+            let error = format!("{:#}", Config::new(text, None).err().expect(text));
+            assert!(error.contains(named), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_file_of_prometheus_does_what_it_did() {
+        let text = "
+global: {scrape_interval: 5s, sample_limit: 7, external_labels: {shard: 1}}
+rule_files:
+remote_write: [{url: 'http://a/push', basic_auth: {username: 1234, password: x}, queue_config: {max_shards: 1}}]
+scrape_configs:
+  - job_name: a
+    relabel_configs: [{source_labels: [a], regex: true, action: keep}]
+    static_configs: [{targets: ['a:1'], labels: {port: 80}}]";
+        let config = Config::new(text, None).expect("valid");
+        assert_eq!(config.agent.host.profile, Profile::Off);
+        let job = &config.scrape_configs[0];
+        assert_eq!((job.timeout(), job.sample_limit), (Time::seconds(5), Some(7)));
+    }
+}

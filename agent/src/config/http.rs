@@ -1,0 +1,113 @@
+//! How the agent talks to a server: Prometheus's `http_config`, which jobs, discoveries and receivers all have.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde::Deserialize;
+
+use super::units::Address;
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Http {
+    pub(crate) basic_auth: Option<BasicAuth>,
+    pub(crate) authorization: Option<Authorization>,
+    pub(crate) bearer_token: Option<String>,
+    pub(crate) bearer_token_file: Option<PathBuf>,
+    pub(crate) oauth2: Option<Box<OAuth2>>,
+    pub(crate) tls_config: Tls,
+    pub(crate) proxy_url: Option<Address>,
+    pub(crate) no_proxy: String,
+    pub(crate) proxy_from_environment: bool,
+    pub(crate) follow_redirects: Option<bool>,
+    pub(crate) http_headers: BTreeMap<String, Header>,
+    #[serde(rename = "enable_http2")]
+    pub(crate) _enable_http2: bool,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct BasicAuth {
+    /// Tenants' ids are often numbers.
+    pub(crate) username: Option<serde_json::Value>,
+    pub(crate) username_file: Option<PathBuf>,
+    pub(crate) password: Option<serde_json::Value>,
+    pub(crate) password_file: Option<PathBuf>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Authorization {
+    pub(crate) r#type: Option<String>,
+    pub(crate) credentials: Option<String>,
+    pub(crate) credentials_file: Option<PathBuf>,
+}
+
+#[derive(Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct OAuth2 {
+    pub(crate) token_url: Address,
+    pub(crate) client_id: String,
+    pub(crate) client_secret: Option<String>,
+    pub(crate) client_secret_file: Option<PathBuf>,
+    #[serde(default)]
+    pub(crate) scopes: Vec<String>,
+    #[serde(default)]
+    pub(crate) endpoint_params: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(crate) tls_config: Tls,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Header {
+    pub(crate) values: Vec<String>,
+    pub(crate) secrets: Vec<String>,
+    pub(crate) files: Vec<PathBuf>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Tls {
+    pub(crate) ca: Option<String>,
+    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) cert: Option<String>,
+    pub(crate) cert_file: Option<PathBuf>,
+    pub(crate) key: Option<String>,
+    pub(crate) key_file: Option<PathBuf>,
+    pub(crate) server_name: Option<String>,
+    pub(crate) insecure_skip_verify: bool,
+    pub(crate) min_version: Option<String>,
+}
+
+impl Tls {
+    pub(crate) fn files(&self) -> [&Option<PathBuf>; 3] {
+        [&self.ca_file, &self.cert_file, &self.key_file]
+    }
+}
+
+impl Http {
+    pub(super) fn names_files(&self) -> bool {
+        let mut files = vec![&self.bearer_token_file];
+        files.extend(self.tls_config.files());
+        files.extend(self.basic_auth.iter().flat_map(|basic| [&basic.username_file, &basic.password_file]));
+        files.extend(self.authorization.iter().map(|other| &other.credentials_file));
+        files.extend(
+            self.oauth2
+                .iter()
+                .flat_map(|oauth2| oauth2.tls_config.files().into_iter().chain([&oauth2.client_secret_file])),
+        );
+        files.into_iter().any(Option::is_some)
+            || self.http_headers.values().any(|header| !header.files.is_empty())
+    }
+
+    pub(super) fn has_credentials(&self) -> bool {
+        self.basic_auth.is_some()
+            || self.authorization.is_some()
+            || self.bearer_token.is_some()
+            || self.oauth2.is_some()
+            || self.tls_config.key.is_some()
+            || self.proxy_url.is_some()
+            || !self.http_headers.is_empty()
+    }
+}

@@ -1,0 +1,181 @@
+//! Prometheus's `global` and `scrape_configs`.
+
+use std::collections::BTreeMap;
+
+use anyhow::ensure;
+use saturn_proto::relabel::Rule;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::discovery::{Consul, Dns, Etcd, Files, Group, Kubernetes, List, Record, Role, ZooKeeper};
+use super::http::Http;
+use super::units::{Size, Time};
+
+const INTERVAL: Time = Time::seconds(60);
+const TIMEOUT: Time = Time::seconds(10);
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Global {
+    pub(crate) external_labels: BTreeMap<String, String>,
+    pub(super) scrape_interval: Option<Time>,
+    pub(super) scrape_timeout: Option<Time>,
+    pub(super) scrape_protocols: Option<Vec<Protocol>>,
+    pub(super) body_size_limit: Option<Size>,
+    pub(super) sample_limit: Option<usize>,
+    pub(super) label_limit: Option<usize>,
+    pub(super) label_name_length_limit: Option<usize>,
+    pub(super) label_value_length_limit: Option<usize>,
+    pub(super) target_limit: Option<usize>,
+    pub(super) keep_dropped_targets: Option<usize>,
+    pub(super) metric_name_validation_scheme: Option<Names>,
+    pub(super) metric_name_escaping_scheme: Option<String>,
+    pub(super) scrape_native_histograms: Option<bool>,
+    pub(super) always_scrape_classic_histograms: Option<bool>,
+    pub(super) convert_classic_histograms_to_nhcb: Option<bool>,
+    pub(super) extra_scrape_metrics: Option<bool>,
+    pub(super) evaluation_interval: Option<IgnoredAny>,
+    pub(super) rule_query_offset: Option<IgnoredAny>,
+    pub(super) query_log_file: Option<IgnoredAny>,
+    pub(super) scrape_failure_log_file: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Job {
+    pub(crate) job_name: String,
+    pub(crate) scrape_interval: Option<Time>,
+    pub(crate) scrape_timeout: Option<Time>,
+    pub(crate) scrape_protocols: Option<Vec<Protocol>>,
+    pub(crate) body_size_limit: Option<Size>,
+    pub(crate) sample_limit: Option<usize>,
+    pub(crate) label_limit: Option<usize>,
+    pub(crate) label_name_length_limit: Option<usize>,
+    pub(crate) label_value_length_limit: Option<usize>,
+    pub(crate) target_limit: Option<usize>,
+    pub(crate) keep_dropped_targets: Option<usize>,
+    pub(crate) metric_name_validation_scheme: Option<Names>,
+    pub(crate) metric_name_escaping_scheme: Option<String>,
+    pub(crate) scrape_native_histograms: Option<bool>,
+    #[serde(alias = "scrape_classic_histograms")]
+    pub(crate) always_scrape_classic_histograms: Option<bool>,
+    pub(crate) convert_classic_histograms_to_nhcb: Option<bool>,
+    pub(crate) extra_scrape_metrics: Option<bool>,
+    pub(crate) fallback_scrape_protocol: Option<Protocol>,
+    pub(crate) native_histogram_bucket_limit: usize,
+    pub(crate) native_histogram_min_bucket_factor: f64,
+    pub(crate) metrics_path: Option<String>,
+    pub(crate) scheme: Option<String>,
+    pub(crate) params: BTreeMap<String, Vec<String>>,
+    pub(crate) honor_labels: bool,
+    pub(crate) honor_timestamps: Option<bool>,
+    pub(crate) track_timestamps_staleness: bool,
+    pub(crate) enable_compression: Option<bool>,
+    pub(crate) relabel_configs: Vec<Rule>,
+    pub(crate) metric_relabel_configs: Vec<Rule>,
+    pub(crate) static_configs: Vec<Group>,
+    pub(crate) file_sd_configs: Vec<Files>,
+    pub(crate) http_sd_configs: Vec<List>,
+    pub(crate) dns_sd_configs: Vec<Dns>,
+    pub(crate) consul_sd_configs: Vec<Consul>,
+    pub(crate) kubernetes_sd_configs: Vec<Kubernetes>,
+    pub(crate) serverset_sd_configs: Vec<ZooKeeper>,
+    pub(crate) nerve_sd_configs: Vec<ZooKeeper>,
+    pub(crate) etcd_sd_configs: Vec<Etcd>,
+    #[serde(flatten)]
+    pub(crate) http: Http,
+    #[serde(skip)]
+    pub(crate) remote: Option<RemoteJob>,
+}
+
+/// Of a job that came from the cluster.
+pub(crate) struct RemoteJob {
+    /// Stands for a loopback address in the label `instance`: all hosts that run the job have the same one.
+    pub(crate) host: String,
+    pub(crate) may_open_sockets: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+pub(crate) enum Protocol {
+    #[serde(rename = "PrometheusProto")]
+    Protobuf,
+    #[serde(rename = "OpenMetricsText1.0.0")]
+    OpenMetrics1,
+    #[serde(rename = "OpenMetricsText0.0.1")]
+    OpenMetrics0,
+    #[serde(rename = "PrometheusText1.0.0")]
+    Text1,
+    #[serde(rename = "PrometheusText0.0.4")]
+    Text0,
+}
+
+/// Which names metrics and labels may have.
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Names {
+    Utf8,
+    Legacy,
+}
+
+impl Job {
+    pub(crate) fn interval(&self) -> Time {
+        self.scrape_interval.unwrap_or(INTERVAL)
+    }
+
+    pub(crate) fn timeout(&self) -> Time {
+        self.scrape_timeout.unwrap_or(TIMEOUT)
+    }
+
+    /// How it talks to its targets, and each of its discoveries to their server.
+    pub(super) fn clients(&self) -> impl Iterator<Item = &Http> {
+        std::iter::once(&self.http)
+            .chain(self.http_sd_configs.iter().map(|one| &one.http))
+            .chain(self.consul_sd_configs.iter().map(|one| &one.http))
+            .chain(self.kubernetes_sd_configs.iter().map(|one| &one.http))
+            .chain(self.etcd_sd_configs.iter().map(|one| &one.http))
+    }
+
+    /// Takes what it does not say from `global`, and checks the whole.
+    pub(super) fn complete(&mut self, global: &Global) -> anyhow::Result<()> {
+        fn inherit<T: Clone>(own: &mut Option<T>, global: &Option<T>) {
+            *own = own.take().or_else(|| global.clone());
+        }
+        inherit(&mut self.scrape_interval, &global.scrape_interval);
+        let interval = self.interval();
+        self.scrape_timeout.get_or_insert(global.scrape_timeout.unwrap_or(TIMEOUT).min(interval));
+        inherit(&mut self.scrape_protocols, &global.scrape_protocols);
+        inherit(&mut self.body_size_limit, &global.body_size_limit);
+        inherit(&mut self.sample_limit, &global.sample_limit);
+        inherit(&mut self.label_limit, &global.label_limit);
+        inherit(&mut self.label_name_length_limit, &global.label_name_length_limit);
+        inherit(&mut self.label_value_length_limit, &global.label_value_length_limit);
+        inherit(&mut self.target_limit, &global.target_limit);
+        inherit(&mut self.keep_dropped_targets, &global.keep_dropped_targets);
+        inherit(&mut self.metric_name_validation_scheme, &global.metric_name_validation_scheme);
+        inherit(&mut self.metric_name_escaping_scheme, &global.metric_name_escaping_scheme);
+        inherit(&mut self.scrape_native_histograms, &global.scrape_native_histograms);
+        inherit(&mut self.always_scrape_classic_histograms, &global.always_scrape_classic_histograms);
+        inherit(&mut self.convert_classic_histograms_to_nhcb, &global.convert_classic_histograms_to_nhcb);
+        inherit(&mut self.extra_scrape_metrics, &global.extra_scrape_metrics);
+
+        ensure!(!self.job_name.is_empty(), "job_name is missing");
+        ensure!(
+            self.timeout() <= interval,
+            "scrape timeout {} is greater than scrape interval {interval}",
+            self.timeout()
+        );
+        for dns in &self.dns_sd_configs {
+            ensure!(
+                dns.r#type == Record::Srv || dns.port.is_some(),
+                "dns_sd_configs needs a port unless its type is SRV"
+            );
+        }
+        for kubernetes in &self.kubernetes_sd_configs {
+            ensure!(
+                kubernetes.own_node().is_none() || matches!(kubernetes.role, Role::Pod | Role::Node),
+                "NODE_NAME is set, so this agent watches only its node and the pods on it: add `cluster: true` to kubernetes_sd_configs"
+            );
+        }
+        Ok(())
+    }
+}

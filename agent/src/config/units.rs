@@ -1,0 +1,161 @@
+//! Values as people write them in the configuration.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use saturn_model::{Labels, METRIC_NAME, MatchOp, Matcher};
+use saturn_proto::exposition::parse_text;
+use serde::Deserialize;
+
+/// `15s`, `1h30m`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Time(pub(crate) Duration);
+
+impl Time {
+    pub(crate) const fn seconds(seconds: u64) -> Self {
+        Self(Duration::from_secs(seconds))
+    }
+}
+
+impl TryFrom<String> for Time {
+    type Error = anyhow::Error;
+
+    fn try_from(text: String) -> anyhow::Result<Self> {
+        let allowed = Duration::from_millis(10)..=Duration::from_hours(366 * 24);
+        let duration = humantime::parse_duration(&text).ok().filter(|duration| allowed.contains(duration));
+        duration
+            .map(Self)
+            .with_context(|| format!("invalid duration {text:?}: expected 10ms to 1y, such as 15s"))
+    }
+}
+
+impl std::fmt::Display for Time {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&humantime::format_duration(self.0).to_string().replace(' ', ""))
+    }
+}
+
+/// `256MiB`. As in Prometheus, `MB` means the same.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Size(pub(crate) usize);
+
+impl TryFrom<String> for Size {
+    type Error = anyhow::Error;
+
+    fn try_from(text: String) -> anyhow::Result<Self> {
+        let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+        let power =
+            ["", "K", "M", "G", "T"].iter().position(|known| *known == unit.trim_end_matches(['i', 'B']));
+        let bytes = number
+            .trim()
+            .parse::<usize>()
+            .ok()
+            .zip(power)
+            .and_then(|(number, power)| number.checked_mul(1 << (10 * power)));
+        bytes.map(Self).with_context(|| {
+            format!("invalid size {text:?}: expected a whole number with a unit, such as 256MiB")
+        })
+    }
+}
+
+/// An address of HTTP. It prints without the parts that may be secret.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Address(pub(crate) url::Url);
+
+impl Address {
+    /// With a path appended to its own.
+    pub(crate) fn below(&self, path: &str) -> Self {
+        let mut url = self.0.clone();
+        url.set_path(&format!("{}{path}", self.0.path().trim_end_matches('/')));
+        Self(url)
+    }
+
+    /// With those of the parameters that have a value.
+    pub(crate) fn with(mut self, parameters: &[(&str, &str)]) -> Self {
+        for (name, value) in parameters.iter().filter(|(_, value)| !value.is_empty()) {
+            self.0.query_pairs_mut().append_pair(name, value);
+        }
+        self
+    }
+}
+
+impl TryFrom<String> for Address {
+    type Error = anyhow::Error;
+
+    fn try_from(text: String) -> anyhow::Result<Self> {
+        let url = url::Url::parse(&text).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
+        url.map(Self).context("invalid address: expected http://HOST:PORT or https://HOST:PORT")
+    }
+}
+
+impl std::fmt::Display for Address {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}{}", self.0.origin().ascii_serialization(), self.0.path().trim_end_matches('/'))
+    }
+}
+
+/// Series, as PromQL chooses them: `name{label=~"pattern"}`.
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Selector(pub(crate) Vec<Matcher>);
+
+impl Selector {
+    pub(crate) fn matches(&self, labels: &Labels) -> bool {
+        self.0.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default()))
+    }
+}
+
+impl TryFrom<String> for Selector {
+    type Error = anyhow::Error;
+
+    fn try_from(text: String) -> anyhow::Result<Self> {
+        const OPS: [(&str, MatchOp); 4] = [
+            ("=~", MatchOp::Regex),
+            ("!~", MatchOp::NotRegex),
+            ("!=", MatchOp::NotEqual),
+            ("=", MatchOp::Equal),
+        ];
+        let wrong = || format!("invalid selector {text:?}: expected name{{label=\"value\"}}");
+        let (metric, mut rest) = text.trim().split_once('{').unwrap_or((&text, "}"));
+        let mut matchers = Vec::new();
+        if !metric.is_empty() {
+            matchers.push(Matcher::new(METRIC_NAME, MatchOp::Equal, metric.trim())?);
+        }
+        while rest != "}" {
+            let (head, quoted) = rest.split_once('"').with_context(wrong)?;
+            let (name, op) = OPS
+                .iter()
+                .find_map(|(sign, op)| Some((head.trim().strip_suffix(sign)?, *op)))
+                .with_context(wrong)?;
+            let (value, behind) = parse_text(quoted).ok().with_context(wrong)?;
+            matchers.push(Matcher::new(name.trim(), op, &value)?);
+            rest = behind.trim_start_matches([',', ' ']);
+        }
+        ensure!(!matchers.is_empty(), wrong());
+        Ok(Self(matchers))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_prints_without_secrets() {
+        let address =
+            Address::try_from("https://me:secret@host:1/t/a/?key=secret".to_owned()).expect("valid");
+        assert_eq!(address.below("/x").to_string(), "https://host:1/t/a/x");
+    }
+
+    #[test]
+    fn selectors_choose_as_in_promql() {
+        let labels = Labels::from_pairs([("__name__", "m"), ("a", "x}")]).expect("valid");
+        let judge =
+            |text: &str| Selector::try_from(text.to_owned()).ok().map(|selector| selector.matches(&labels));
+        assert_eq!(["m", r#"{a=~"x.", b = ""}"#, r#"m{a!="x}"}"#].map(judge), [true, true, false].map(Some));
+        assert_eq!(["{}", "m{a}", r#"m{a="x""#].map(judge), [None; 3]);
+    }
+}

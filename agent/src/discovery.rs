@@ -1,0 +1,224 @@
+//! Finds the targets of a job. Each entry of each mechanism fills its own list; when it fails, its last known targets stay.
+
+mod consul;
+mod dns;
+mod kubernetes;
+mod lists;
+mod zookeeper;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
+
+use anyhow::ensure;
+use futures::future::{FutureExt as _, LocalBoxFuture, join_all};
+use reqwest::Response;
+use saturn_model::Labels;
+use saturn_proto::relabel::LabelMap;
+use serde_json::Value;
+use tokio::sync::Notify;
+
+use crate::client::{self, text_of};
+use crate::clock;
+use crate::config::discovery::Group;
+use crate::config::job::Job;
+use crate::health::Health;
+use crate::page::layout::labels_of;
+use crate::page::sanitized;
+
+pub(crate) const ADDRESS: &str = "__address__";
+/// Between a watch that ended and the next one.
+const WATCH_PAUSE: Duration = Duration::from_secs(2);
+/// A watch is renewed so often, because a dead connection is silent too.
+const WATCH_FOR: Duration = Duration::from_mins(5);
+
+/// The targets of a job, before they are relabelled.
+#[derive(Default)]
+pub(crate) struct Found {
+    /// `None` until the first attempt is over.
+    lists: RefCell<BTreeMap<String, Option<Vec<Labels>>>>,
+    pub(crate) changed: Notify,
+}
+
+impl Found {
+    pub(crate) fn targets(&self) -> Vec<Labels> {
+        self.lists.borrow().values().flatten().flatten().cloned().collect()
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.lists.borrow().values().all(Option::is_some)
+    }
+
+    /// Keeps the lists up to date, for ever.
+    pub(crate) async fn follow(&self, job: &Job, health: &Health) {
+        let mut all = Mechanisms { found: self, job, health, running: Vec::new() };
+        all.sink("static_configs").set(of_groups(&job.static_configs, &[]));
+        all.add("file_sd_configs", &job.file_sd_configs, lists::files);
+        all.add("http_sd_configs", &job.http_sd_configs, lists::http);
+        all.add("etcd_sd_configs", &job.etcd_sd_configs, lists::etcd);
+        all.add("dns_sd_configs", &job.dns_sd_configs, dns::follow);
+        all.add("consul_sd_configs", &job.consul_sd_configs, consul::follow);
+        all.add("kubernetes_sd_configs", &job.kubernetes_sd_configs, kubernetes::follow);
+        all.add("serverset_sd_configs", &job.serverset_sd_configs, |settings, sink| {
+            zookeeper::follow(settings, sink, zookeeper::serverset)
+        });
+        all.add("nerve_sd_configs", &job.nerve_sd_configs, |settings, sink| {
+            zookeeper::follow(settings, sink, zookeeper::nerve)
+        });
+        join_all(all.running).await;
+        std::future::pending().await
+    }
+}
+
+struct Mechanisms<'a> {
+    found: &'a Found,
+    job: &'a Job,
+    health: &'a Health,
+    running: Vec<LocalBoxFuture<'a, ()>>,
+}
+
+impl<'a> Mechanisms<'a> {
+    fn sink(&self, name: &str) -> Sink<'a> {
+        let subject = format!("{name} of job {}", self.job.job_name);
+        self.found.lists.borrow_mut().insert(subject.clone(), None);
+        Sink { found: self.found, health: self.health, subject }
+    }
+
+    fn add<S, F: Future<Output = ()> + 'a>(
+        &mut self,
+        key: &str,
+        entries: &'a [S],
+        follow: impl Fn(&'a S, Sink<'a>) -> F,
+    ) {
+        for (at, settings) in entries.iter().enumerate() {
+            self.running.push(follow(settings, self.sink(&format!("{key}[{at}]"))).boxed_local());
+        }
+    }
+}
+
+/// Where one entry of a mechanism puts its targets.
+struct Sink<'a> {
+    found: &'a Found,
+    health: &'a Health,
+    subject: String,
+}
+
+impl Sink<'_> {
+    fn set(&self, targets: Vec<Labels>) {
+        self.set_despite(targets, Ok(()));
+    }
+
+    /// A part of them may be the last known ones.
+    fn set_despite(&self, targets: Vec<Labels>, outcome: anyhow::Result<()>) {
+        if self.health.note(&self.subject, outcome).is_some() {
+            self.health.set("sd_last_success_timestamp_seconds", (clock::now_ms() / 1000) as f64);
+        }
+        let (mut lists, targets) = (self.found.lists.borrow_mut(), Some(targets));
+        if lists[&self.subject] != targets {
+            lists.insert(self.subject.clone(), targets);
+            self.found.changed.notify_one();
+        }
+    }
+
+    /// Makes one attempt after the other, for ever. Those that fail in a row wait longer and longer.
+    async fn repeat(&self, pause: Duration, mut attempt: impl AsyncFnMut() -> anyhow::Result<()>) {
+        let mut backoff = Duration::ZERO;
+        loop {
+            let began = std::time::Instant::now();
+            let outcome = attempt().await;
+            let fails_at_once = outcome.is_err() && began.elapsed() < 2 * client::TIMEOUT;
+            backoff = if fails_at_once {
+                (2 * backoff).max(pause).min(Duration::from_secs(30))
+            } else {
+                Duration::ZERO
+            };
+            if outcome.is_err() {
+                let known = self.found.lists.borrow()[&self.subject].clone();
+                self.set_despite(known.unwrap_or_default(), outcome);
+            }
+            tokio::time::sleep(pause.max(backoff.mul_f64(fastrand::f64()))).await;
+        }
+    }
+}
+
+fn of_groups(groups: &[Group], more: &[(&str, &str)]) -> Vec<Labels> {
+    let each =
+        groups.iter().flat_map(|group| group.targets.iter().flatten().map(move |address| (group, address)));
+    let targets = each.map(|(group, address)| {
+        let pairs = group.labels.iter().flatten().map(|(name, value)| (&name[..], &value[..]));
+        let pairs = pairs.chain(more.iter().copied()).chain([(ADDRESS, &address[..])]);
+        labels_of(&pairs.map(|(name, value)| (name.into(), value.into())).collect())
+    });
+    targets.collect()
+}
+
+/// The labels of a target while a mechanism collects them.
+#[derive(Clone)]
+struct Meta {
+    mechanism: &'static str,
+    labels: LabelMap<'static>,
+}
+
+impl Meta {
+    fn new(mechanism: &'static str) -> Self {
+        Self { mechanism, labels: LabelMap::new() }
+    }
+
+    fn set(&mut self, name: &str, value: impl Display) {
+        self.labels.insert(
+            format!("__meta_{}_{}", self.mechanism, sanitized(name)).into(),
+            value.to_string().into(),
+        );
+    }
+
+    /// Labels whose names begin alike, each from a place in an object.
+    fn copy(&mut self, start: &str, object: &Value, places: &[(&str, &str)]) {
+        for (name, value) in places.iter().filter_map(|(name, place)| Some((name, object.pointer(place)?))) {
+            self.set(&format!("{start}{name}"), text_of(value));
+        }
+    }
+
+    /// A label for each key of an object.
+    fn copy_all(&mut self, start: &str, object: &Value) {
+        entries(object).for_each(|(key, value)| self.set(&format!("{start}{key}"), text_of(value)));
+    }
+
+    /// The target. The port may be empty.
+    fn at(mut self, host: &str, port: &str) -> Labels {
+        self.labels.insert(ADDRESS.into(), host_and_port(host, port).into());
+        labels_of(&self.labels)
+    }
+}
+
+fn host_and_port(host: &str, port: &str) -> String {
+    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    if port.is_empty() { host } else { format!("{host}:{port}") }
+}
+
+fn items(list: &Value) -> std::slice::Iter<'_, Value> {
+    list.as_array().map(|list| list.iter()).unwrap_or_default()
+}
+
+fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}
+
+/// The answer to a watch: a line of JSON for each event.
+struct Events(Response, Vec<u8>);
+
+impl Events {
+    async fn next(&mut self) -> anyhow::Result<Option<Value>> {
+        loop {
+            if let Some(end) = memchr::memchr(b'\n', &self.1) {
+                return Ok(Some(serde_json::from_slice(self.1.drain(..=end).as_slice())?));
+            }
+            ensure!(self.1.len() < client::BODY_BYTES_MAX, "an event of the watch has no end");
+            match self.0.chunk().await {
+                Ok(Some(chunk)) => self.1.extend(chunk),
+                Err(error) if !error.is_timeout() => return Err(client::cause(error)),
+                _ => return Ok(None),
+            }
+        }
+    }
+}

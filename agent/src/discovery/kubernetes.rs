@@ -1,0 +1,212 @@
+//! Lists and watches the objects that a role needs. `roles.rs` makes targets of them.
+
+mod roles;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use futures::future::try_join_all;
+use serde_json::Value;
+use tokio::sync::Notify;
+
+use super::{Events, Sink, WATCH_FOR, WATCH_PAUSE};
+use crate::client::{self, Client, text_of};
+use crate::config::discovery::{Kubernetes, Role};
+use crate::config::http::{Http, Tls};
+use crate::config::units::Address;
+
+const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// Objects by their kind, namespace and name. They are kept as text, which takes far less memory.
+#[derive(Default)]
+struct Objects(BTreeMap<(Role, String, String), Box<str>>);
+
+impl Objects {
+    fn key(kind: Role, object: &Value) -> (Role, String, String) {
+        (kind, text_of(&object["metadata"]["namespace"]), text_of(&object["metadata"]["name"]))
+    }
+
+    fn insert(&mut self, kind: Role, mut object: Value) {
+        object.pointer_mut("/metadata/managedFields").map(Value::take);
+        self.0.insert(Self::key(kind, &object), object.to_string().into());
+    }
+
+    fn get(&self, kind: Role, namespace: &Value, name: &Value) -> Option<Value> {
+        serde_json::from_str(self.0.get(&(kind, text_of(namespace), text_of(name)))?).ok()
+    }
+
+    fn all(&self, kind: Role) -> impl Iterator<Item = Value> {
+        self.0
+            .iter()
+            .filter(move |(key, _)| key.0 == kind)
+            .filter_map(|(_, text)| serde_json::from_str(text).ok())
+    }
+}
+
+/// The objects of one kind in one namespace; in all, if that is empty.
+struct Collection {
+    kind: Role,
+    namespace: String,
+    address: Address,
+}
+
+fn collections(settings: &Kubernetes, server: &Address) -> anyhow::Result<Vec<Collection>> {
+    let mut kinds = std::collections::BTreeSet::from([settings.role]);
+    if matches!(settings.role, Role::Endpoints | Role::EndpointSlice) {
+        kinds.extend([Role::Service, Role::Pod]);
+    }
+    kinds.extend(settings.attach_metadata.node.then_some(Role::Node));
+    kinds.extend(settings.attach_metadata.namespace.then_some(Role::Namespace));
+    let mut namespaces = settings.namespaces.names.clone();
+    if settings.namespaces.own_namespace {
+        namespaces.extend(client::text_or_file(&None, &Some(format!("{ACCOUNT}/namespace").into()))?);
+    }
+    let mut all = Vec::new();
+    for kind in kinds {
+        let (group, plural, node_field) = match kind {
+            Role::Node => ("/api/v1", "nodes", Some("metadata.name")),
+            Role::Pod => ("/api/v1", "pods", Some("spec.nodeName")),
+            Role::Namespace => ("/api/v1", "namespaces", None),
+            Role::Service => ("/api/v1", "services", None),
+            Role::Endpoints => ("/api/v1", "endpoints", None),
+            Role::EndpointSlice => ("/apis/discovery.k8s.io/v1", "endpointslices", None),
+            Role::Ingress => ("/apis/networking.k8s.io/v1", "ingresses", None),
+        };
+        let selectors = || settings.selectors.iter().filter(|selector| selector.role == kind);
+        let own_node = node_field.zip(settings.own_node()).map(|(field, node)| format!("{field}={node}"));
+        let fields = selectors()
+            .filter_map(|selector| selector.field.clone())
+            .chain(own_node)
+            .collect::<Vec<_>>()
+            .join(",");
+        let labels = selectors().filter_map(|selector| selector.label.clone()).collect::<Vec<_>>().join(",");
+        let is_whole = namespaces.is_empty() || matches!(kind, Role::Node | Role::Namespace);
+        for namespace in if is_whole { vec![String::new()] } else { namespaces.clone() } {
+            let path = if is_whole {
+                format!("{group}/{plural}")
+            } else {
+                format!("{group}/namespaces/{namespace}/{plural}")
+            };
+            all.push(Collection {
+                kind,
+                namespace,
+                address: server.below(&path).with(&[("fieldSelector", &fields), ("labelSelector", &labels)]),
+            });
+        }
+    }
+    Ok(all)
+}
+
+fn connect(settings: &Kubernetes) -> anyhow::Result<(Client, Address)> {
+    if let Some(server) = &settings.api_server {
+        return Ok((Client::new(&settings.http), server.clone()));
+    }
+    let [host, port] = ["HOST", "PORT"].map(|part| std::env::var(format!("KUBERNETES_SERVICE_{part}")).ok());
+    let (host, port) = host.zip(port).context("the agent does not run in Kubernetes: set api_server")?;
+    let tls_config = Tls { ca_file: Some(format!("{ACCOUNT}/ca.crt").into()), ..Tls::default() };
+    let http =
+        Http { bearer_token_file: Some(format!("{ACCOUNT}/token").into()), tls_config, ..Http::default() };
+    Ok((Client::new(&http), format!("https://{}", super::host_and_port(&host, &port)).try_into()?))
+}
+
+struct Mirror {
+    client: Client,
+    objects: RefCell<Objects>,
+    changed: Notify,
+}
+
+impl Mirror {
+    /// Returns the version of the list.
+    async fn list(&self, Collection { kind, namespace, address }: &Collection) -> anyhow::Result<String> {
+        let (mut listed, mut next) = (Objects::default(), String::new());
+        loop {
+            // The server's cache answers a selector cheaply, but cannot cut a long list into pages.
+            let version = if next.is_empty() && address.0.query().is_some() { "0" } else { "" };
+            let request = self
+                .client
+                .get(&address.clone().with(&[
+                    ("limit", "100"),
+                    ("continue", &next),
+                    ("resourceVersion", version),
+                ]))
+                .await?;
+            let response = client::send(request.timeout(Duration::from_mins(1)))
+                .await
+                .with_context(|| address.to_string())?;
+            let mut list: Value = client::json(response).await?;
+            list.get_mut("items")
+                .and_then(Value::as_array_mut)
+                .into_iter()
+                .flatten()
+                .for_each(|item| listed.insert(*kind, item.take()));
+            next = text_of(&list["metadata"]["continue"]);
+            if next.is_empty() {
+                let objects = &mut self.objects.borrow_mut().0;
+                objects.retain(|key, _| key.0 != *kind || !namespace.is_empty() && key.1 != *namespace);
+                objects.append(&mut listed.0);
+                self.changed.notify_one();
+                return Ok(text_of(&list["metadata"]["resourceVersion"]));
+            }
+        }
+    }
+
+    /// Returns only with an error.
+    async fn watch(&self, collection: &Collection, mut version: String) -> anyhow::Result<()> {
+        loop {
+            let address = collection.address.clone().with(&[
+                ("watch", "true"),
+                ("allowWatchBookmarks", "true"),
+                ("resourceVersion", &version),
+            ]);
+            let request = self.client.get(&address).await?.timeout(WATCH_FOR);
+            let mut events =
+                Events(client::send(request).await.with_context(|| address.to_string())?, Vec::new());
+            while let Ok(Some(event)) = events.next().await {
+                let object = &event["object"];
+                match event["type"].as_str() {
+                    Some("ADDED" | "MODIFIED") => {
+                        self.objects.borrow_mut().insert(collection.kind, object.clone())
+                    }
+                    Some("DELETED") => {
+                        _ = self.objects.borrow_mut().0.remove(&Objects::key(collection.kind, object))
+                    }
+                    Some("BOOKMARK") => {}
+                    _ if object["code"] == 410 => {
+                        version = self.list(collection).await?;
+                        break;
+                    }
+                    _ => bail!("the watch of {address} failed: {}", object["message"]),
+                }
+                version = text_of(&object["metadata"]["resourceVersion"]);
+                self.changed.notify_one();
+            }
+            tokio::time::sleep(WATCH_PAUSE).await;
+        }
+    }
+}
+
+pub(super) async fn follow(settings: &Kubernetes, sink: Sink<'_>) {
+    let attempt = async || {
+        let (client, server) = connect(settings)?;
+        let (mirror, collections) = (
+            Mirror { client, objects: RefCell::default(), changed: Notify::new() },
+            collections(settings, &server)?,
+        );
+        let versions = try_join_all(collections.iter().map(|collection| mirror.list(collection))).await?;
+        let publishing = async {
+            loop {
+                mirror.changed.notified().await;
+                sink.set(roles::targets(settings.role, &mirror.objects.borrow()));
+                tokio::time::sleep(WATCH_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            never = publishing => never,
+            ended = try_join_all(collections.iter().zip(versions).map(|(collection, version)| mirror.watch(collection, version))) => ended.map(drop),
+        }
+    };
+    sink.repeat(WATCH_PAUSE, attempt).await;
+}

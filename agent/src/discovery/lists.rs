@@ -1,0 +1,106 @@
+//! Groups of targets that somebody has written down: in files, behind an address of HTTP, or in the keys of etcd.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context as _, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use saturn_model::Labels;
+use serde_json::{Value, json};
+
+use super::{Events, Sink, WATCH_FOR, WATCH_PAUSE, items, of_groups};
+use crate::client::{self, Client, text_of};
+use crate::config::discovery::{Etcd, Files, Group, List};
+
+/// So often the times of files are compared.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+fn read_file(path: &Path) -> anyhow::Result<Vec<Labels>> {
+    let (text, name) = (std::fs::read_to_string(path)?, path.to_string_lossy());
+    let groups: Vec<Group> =
+        if name.ends_with(".json") { serde_json::from_str(&text)? } else { crate::config::parse(&text)? };
+    Ok(of_groups(&groups, &[("__meta_filepath", &name)]))
+}
+
+pub(super) async fn files(settings: &Files, sink: Sink<'_>) {
+    type Version = Option<(SystemTime, u64)>;
+    let mut known: BTreeMap<PathBuf, (Version, Vec<Labels>)> = BTreeMap::new();
+    let attempt = async || {
+        let (mut before, mut outcome) = (std::mem::take(&mut known), Ok(()));
+        for pattern in &settings.files {
+            for path in glob::glob(pattern)?.flatten() {
+                let version = path.metadata().and_then(|file| Ok((file.modified()?, file.len()))).ok();
+                let entry =
+                    known.entry(path.clone()).or_insert_with(|| before.remove(&path).unwrap_or_default());
+                if entry.0 != version {
+                    let read = read_file(&path).with_context(|| path.display().to_string());
+                    outcome = outcome.and(read.map(|targets| *entry = (version, targets)));
+                }
+            }
+        }
+        sink.set_despite(known.values().flat_map(|(_, targets)| targets.clone()).collect(), outcome);
+        Ok(())
+    };
+    sink.repeat(settings.refresh_interval.map_or(LOOK_EVERY, |time| time.0.min(LOOK_EVERY)), attempt).await;
+}
+
+pub(super) async fn http(settings: &List, sink: Sink<'_>) {
+    let (client, interval) = (
+        Client::new(&settings.http),
+        settings.refresh_interval.map_or(Duration::from_mins(1), |time| time.0),
+    );
+    let attempt = async || {
+        let request = client
+            .get(&settings.url)
+            .await?
+            .header("x-prometheus-refresh-interval-seconds", interval.as_secs_f64().to_string());
+        let response = client::send(request.header("accept", "application/json")).await?;
+        let content_type = client::header(response.headers(), "content-type");
+        ensure!(
+            content_type.starts_with("application/json"),
+            "unsupported content type {content_type:?}: expected application/json"
+        );
+        let groups: Option<Vec<Group>> = client::json(response).await?;
+        sink.set(of_groups(&groups.unwrap_or_default(), &[("__meta_url", settings.url.0.as_str())]));
+        Ok(())
+    };
+    sink.repeat(interval, attempt).await;
+}
+
+/// By the JSON gateway of version 3. Any event of the watch, also that its revision was compacted, leads to a new list.
+pub(super) async fn etcd(settings: &Etcd, sink: Sink<'_>) {
+    let (client, mut endpoints) = (Client::new(&settings.http), settings.endpoints.iter().cycle());
+    let (key, range_end) = (
+        BASE64_STANDARD.encode(&settings.prefix),
+        BASE64_STANDARD.encode([settings.prefix.as_bytes(), &[0xff]].concat()),
+    );
+    let mut known: BTreeMap<String, Vec<Labels>> = BTreeMap::new();
+    let attempt = async || {
+        let endpoint = endpoints.next().context("there are no endpoints")?;
+        let request = client
+            .post(&endpoint.below("/v3/kv/range"))
+            .await?
+            .json(&json!({"key": key, "range_end": range_end}));
+        let list: Value = client::json(client::send(request).await?).await?;
+        let (mut before, mut outcome) = (std::mem::take(&mut known), Ok(()));
+        for pair in items(&list["kvs"]) {
+            let [name, value] =
+                ["key", "value"].map(|part| BASE64_STANDARD.decode(text_of(&pair[part])).unwrap_or_default());
+            let name = String::from_utf8_lossy(&name).into_owned();
+            let entry = known.entry(name.clone()).or_insert(before.remove(&name).unwrap_or_default());
+            let group = serde_json::from_slice(&value).with_context(|| format!("key {name}"));
+            outcome =
+                outcome.and(group.map(|group| *entry = of_groups(&[group], &[("__meta_etcd_key", &name)])));
+        }
+        sink.set_despite(known.values().flatten().cloned().collect(), outcome);
+        let revision: u64 =
+            text_of(&list["header"]["revision"]).parse().context("the answer has no revision")?;
+        let watch = json!({"create_request": {"key": key, "range_end": range_end, "start_revision": revision.saturating_add(1)}});
+        let request = client.post(&endpoint.below("/v3/watch")).await?.json(&watch).timeout(WATCH_FOR);
+        let mut events = Events(client::send(request).await?, Vec::new());
+        while events.next().await?.is_some_and(|event| event["result"]["created"] == true) {}
+        Ok(())
+    };
+    sink.repeat(WATCH_PAUSE, attempt).await;
+}

@@ -1,0 +1,152 @@
+//! Serversets and Nerve: members as JSON in the nodes of ZooKeeper.
+//!
+//! It speaks the three requests that it needs itself (`zookeeper.jute`): the crates for ZooKeeper bring a second runtime.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use bytes::{Buf as _, Bytes};
+use saturn_model::Labels;
+use serde_json::Value;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::{Meta, Sink, WATCH_PAUSE, entries};
+use crate::client::{self, text_of};
+use crate::config::discovery::ZooKeeper;
+
+const EXISTS: i32 = 3;
+const GET_DATA: i32 = 4;
+const GET_CHILDREN: i32 = 8;
+const NO_NODE: i32 = -101;
+/// What a message of a watch has instead of the number of a request.
+const EVENT: i32 = -1;
+const SESSION_MS: i32 = 30_000;
+
+pub(super) fn serverset(path: &str, member: &Value) -> Option<Labels> {
+    let (mut meta, endpoint) = (Meta::new("serverset"), member.get("serviceEndpoint")?);
+    meta.set("path", path);
+    meta.set("shard", 0);
+    meta.copy("", member, &[("status", "/status"), ("shard", "/shard")]);
+    meta.copy_all("endpoint_", endpoint);
+    for (name, other) in entries(&member["additionalEndpoints"]) {
+        ["host", "port"]
+            .iter()
+            .for_each(|part| meta.set(&format!("endpoint_{part}_{name}"), text_of(&other[part])));
+    }
+    Some(meta.at(endpoint["host"].as_str()?, &text_of(&endpoint["port"])))
+}
+
+pub(super) fn nerve(path: &str, member: &Value) -> Option<Labels> {
+    let mut meta = Meta::new("nerve");
+    meta.set("path", path);
+    meta.copy("endpoint_", member, &[("host", "/host"), ("port", "/port"), ("name", "/name")]);
+    Some(meta.at(member["host"].as_str()?, &text_of(&member["port"])))
+}
+
+fn with_length(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
+}
+
+fn take_buffer(from: &mut Bytes) -> anyhow::Result<Bytes> {
+    let len = usize::try_from(from.try_get_i32()?).unwrap_or_default();
+    ensure!(len <= from.len(), "the answer is cut off");
+    Ok(from.split_to(len))
+}
+
+struct Session {
+    stream: TcpStream,
+    timeout: Duration,
+    has_changed: bool,
+}
+
+impl Session {
+    async fn open(server: &str, limit: Duration) -> anyhow::Result<Self> {
+        let server = if server.contains(':') { server.to_owned() } else { format!("{server}:2181") };
+        let mut session = Self {
+            stream: timeout(limit, TcpStream::connect(server)).await??,
+            timeout: limit,
+            has_changed: false,
+        };
+        // Version and last transaction, timeout, session, password.
+        let greeting = [&[0; 12][..], &SESSION_MS.to_be_bytes(), &[0; 8], &with_length(&[0; 16])].concat();
+        session.stream.write_all(&with_length(&greeting)).await?;
+        session.receive().await?;
+        Ok(session)
+    }
+
+    async fn receive(&mut self) -> anyhow::Result<Bytes> {
+        let len = timeout(self.timeout, self.stream.read_u32()).await?? as usize;
+        ensure!(len <= client::BODY_BYTES_MAX, "the server is not ZooKeeper");
+        let mut message = vec![0; len];
+        timeout(self.timeout, self.stream.read_exact(&mut message)).await??;
+        Ok(message.into())
+    }
+
+    /// Reads something of a node, if there is that node, and watches it.
+    async fn ask(&mut self, operation: i32, path: &str) -> anyhow::Result<Option<Bytes>> {
+        let request =
+            [&1_i32.to_be_bytes()[..], &operation.to_be_bytes(), &with_length(path.as_bytes()), &[1]]
+                .concat();
+        self.stream.write_all(&with_length(&request)).await?;
+        loop {
+            let mut answer = self.receive().await?;
+            match (answer.try_get_i32()?, answer.try_get_i64()?, answer.try_get_i32()?) {
+                (EVENT, ..) => self.has_changed = true,
+                (_, _, 0) => return Ok(Some(answer)),
+                (_, _, NO_NODE) => return Ok(None),
+                (_, _, code) => bail!("ZooKeeper answers error {code} for {path}"),
+            }
+        }
+    }
+
+    /// The nodes at and below some paths that hold JSON.
+    async fn members(&mut self, mut paths: Vec<String>) -> anyhow::Result<Vec<(String, Value)>> {
+        let mut members = Vec::new();
+        while let Some(path) = paths.pop() {
+            let Some((mut data, mut children)) =
+                self.ask(GET_DATA, &path).await?.zip(self.ask(GET_CHILDREN, &path).await?)
+            else {
+                self.has_changed |= self.ask(EXISTS, &path).await?.is_some();
+                continue;
+            };
+            for _ in 0..children.try_get_i32()? {
+                paths.push(format!(
+                    "{}/{}",
+                    path.trim_end_matches('/'),
+                    str::from_utf8(&take_buffer(&mut children)?)?
+                ));
+            }
+            members
+                .extend(serde_json::from_slice(&take_buffer(&mut data)?).ok().map(|member| (path, member)));
+        }
+        Ok(members)
+    }
+}
+
+pub(super) async fn follow(settings: &ZooKeeper, sink: Sink<'_>, target: fn(&str, &Value) -> Option<Labels>) {
+    let mut servers = settings.servers.iter().cycle();
+    let attempt = async || {
+        let server = servers.next().context("there are no servers")?;
+        let mut session = Session::open(server, settings.timeout.map_or(client::TIMEOUT, |time| time.0))
+            .await
+            .context(server.clone())?;
+        loop {
+            sink.set(
+                session
+                    .members(settings.paths.clone())
+                    .await?
+                    .iter()
+                    .filter_map(|(path, member)| target(path, member))
+                    .collect(),
+            );
+            while !std::mem::take(&mut session.has_changed) {
+                tokio::time::sleep(WATCH_PAUSE).await;
+                // Any request keeps the session alive, and events come before its answer.
+                session.ask(EXISTS, "/").await?;
+            }
+        }
+    };
+    sink.repeat(WATCH_PAUSE, attempt).await;
+}

@@ -1,0 +1,221 @@
+//! The remote configurations of this agent: the last good one, and the one that has yet to prove itself. They outlive restarts.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use saturn_proto::fleet::{Offer, RefusedConfig};
+use serde::{Deserialize, Serialize};
+
+use crate::outlet::Outlet;
+use crate::{saved, status};
+
+const STARTS_MAX: u8 = 3;
+/// A new configuration may double the series and the memory, and may always have these.
+const SERIES_ALLOWED: usize = 10_000;
+const BYTES_ALLOWED: f64 = (48 << 20) as f64;
+
+/// How the agent does with some configuration.
+#[derive(Default, Serialize, Deserialize)]
+struct Vitals {
+    /// The targets that are up, of each job that is scraped often enough to tell.
+    up: BTreeMap<String, usize>,
+    series: usize,
+    resident_bytes: f64,
+}
+
+impl Vitals {
+    fn of(outlet: &Outlet) -> Self {
+        let (targets, config) = (outlet.health.targets.borrow(), &outlet.config);
+        let jobs = config
+            .scrape_configs
+            .iter()
+            .enumerate()
+            .filter(|(_, job)| job.interval().0 + job.timeout().0 < config.agent.remote.probation.0);
+        let up = jobs.map(|(at, job)| {
+            (job.job_name.clone(), targets.values().filter(|target| **target == (at, true)).count())
+        });
+        Self { up: up.collect(), series: outlet.series(), resident_bytes: status::resident_bytes() }
+    }
+
+    /// A job that is gone was removed on purpose.
+    fn compare(&self, before: &Self) -> anyhow::Result<()> {
+        for (job, up) in &self.up {
+            let were_up = before.up.get(job).copied().unwrap_or_default();
+            ensure!(10 * up >= 9 * were_up, "job {job} has {up} targets up, and had {were_up}");
+        }
+        ensure!(
+            self.series <= SERIES_ALLOWED.max(2 * before.series),
+            "it has {} series, more than twice the {} of before",
+            self.series,
+            before.series
+        );
+        let mib = self.resident_bytes / f64::from(1 << 20);
+        ensure!(
+            self.resident_bytes <= BYTES_ALLOWED.max(2.0 * before.resident_bytes),
+            "it takes {mib:.0} MiB, more than twice the memory of before"
+        );
+        Ok(())
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Trial {
+    offer: Offer,
+    before: Vitals,
+    starts: u8,
+    /// If this is set at a start, the agent has crashed.
+    is_running: bool,
+}
+
+/// See the module's description.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Remote {
+    #[serde(skip)]
+    path: PathBuf,
+    good: Option<Offer>,
+    trial: Option<Trial>,
+    pub(super) refused: Option<RefusedConfig>,
+}
+
+impl Remote {
+    pub(crate) fn open(folder: &Path) -> Self {
+        let path = folder.join("remote-configuration");
+        let known = saved::read(&path).and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let mut this = Self { path, ..known.unwrap_or_default() };
+        match &mut this.trial {
+            Some(trial) if trial.is_running => this.go_back("the agent crashed or was killed with it"),
+            Some(trial) if trial.starts + 1 >= STARTS_MAX => {
+                this.go_back("the agent was started three times with it")
+            }
+            Some(trial) => {
+                (trial.starts, trial.is_running) = (trial.starts + 1, true);
+                this.save();
+            }
+            None => {}
+        }
+        this
+    }
+
+    pub(crate) fn close(&mut self) {
+        if let Some(trial) = &mut self.trial {
+            trial.is_running = false;
+            self.save();
+        }
+    }
+
+    fn save(&self) {
+        let written = saved::write(&self.path, &serde_json::to_vec(self).expect("plain data can be written"));
+        if let Err(error) = written.and_then(|()| std::fs::File::open(&self.path)?.sync_all()) {
+            tracing::warn!(%error, "cannot save the remote configuration; a restart forgets it");
+        }
+    }
+
+    pub(crate) fn current(&self) -> Option<&Offer> {
+        self.trial.as_ref().map(|trial| &trial.offer).or(self.good.as_ref())
+    }
+
+    pub(super) fn is_on_probation(&self) -> bool {
+        self.trial.is_some()
+    }
+
+    /// Gives up the current one, and never takes it again.
+    pub(crate) fn go_back(&mut self, reason: &str) {
+        if let Some(Offer { id, .. }) =
+            self.trial.take().map(|trial| trial.offer).or_else(|| self.good.take())
+        {
+            self.refuse(id, reason);
+        }
+    }
+
+    fn refuse(&mut self, id: String, reason: &str) {
+        tracing::warn!(configuration = id, reason, "refusing a remote configuration");
+        self.refused = Some(RefusedConfig { id, reason: format!("{reason:.600}") });
+        self.save();
+    }
+
+    /// Follows what the cluster wants. Returns whether the current configuration is another one now.
+    pub(super) fn consider(
+        &mut self,
+        offer: Option<Offer>,
+        outlet: &Outlet,
+        check: impl Fn(&str) -> anyhow::Result<()>,
+    ) -> bool {
+        let before = self.current().map(|current| current.id.clone());
+        match offer {
+            _ if offer.as_ref().map(|offer| &offer.id) == before.as_ref() => return false,
+            Some(offer) if self.refused.as_ref().is_some_and(|refused| refused.id == offer.id) => {
+                return false;
+            }
+            Some(offer) if self.good.as_ref() == Some(&offer) => self.trial = None,
+            Some(offer) => {
+                if let Err(error) = check(&offer.text) {
+                    self.refuse(offer.id, &format!("{error:#}"));
+                    return false;
+                }
+                let before = self.trial.take().map_or_else(|| Vitals::of(outlet), |trial| trial.before);
+                self.trial = Some(Trial { offer, before, starts: 0, is_running: true });
+            }
+            None => (self.good, self.trial) = (None, None),
+        }
+        self.save();
+        true
+    }
+
+    /// Ends the probation. Returns whether the current configuration is another one now.
+    pub(super) fn judge(&mut self, outlet: &Outlet) -> bool {
+        let Some(trial) = &self.trial else { return false };
+        let delivered = outlet.cluster().and_then(|cluster| cluster.delivered_at.get());
+        let delivered = delivered.filter(|at| at.elapsed() < outlet.config.agent.remote.probation.0 / 2);
+        if let Err(error) = delivered
+            .context("the cluster stores no fresh samples")
+            .and_then(|_| Vitals::of(outlet).compare(&trial.before))
+        {
+            let hint = outlet.health.problems().pop().map(|problem| format!("; {problem}"));
+            self.go_back(&format!("{error}{}", hint.unwrap_or_default()));
+            return true;
+        }
+        tracing::info!(configuration = trial.offer.id, "keeping a remote configuration");
+        (self.good, self.refused) = (self.trial.take().map(|trial| trial.offer), None);
+        self.save();
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn on_trial(folder: &Path) -> Remote {
+        let offer = |id: &str| Offer { id: id.into(), text: String::new() };
+        let trial = Trial { offer: offer("new"), before: Vitals::default(), starts: 0, is_running: true };
+        let remote = Remote { good: Some(offer("good")), trial: Some(trial), ..Remote::open(folder) };
+        remote.save();
+        remote
+    }
+
+    #[test]
+    fn a_crash_or_three_starts_end_a_trial() {
+        let folder = tempfile::tempdir().expect("folder");
+        let restart = || {
+            let mut remote = Remote::open(folder.path());
+            remote.close();
+            remote.current().expect("there is a good one").id.clone()
+        };
+        on_trial(folder.path());
+        assert_eq!(restart(), "good");
+        on_trial(folder.path()).close();
+        assert_eq!([restart(), restart(), restart()], ["new", "new", "good"]);
+    }
+
+    #[test]
+    fn targets_must_stay_up_and_series_must_not_explode() {
+        let vitals =
+            |job: &str, up, series| Vitals { up: [(job.to_owned(), up)].into(), series, resident_bytes: 0.0 };
+        let passes = [vitals("a", 9, 40_000), vitals("b", 0, 1), vitals("a", 8, 1), vitals("a", 10, 40_001)];
+        assert_eq!(
+            passes.map(|now| now.compare(&vitals("a", 10, 20_000)).is_ok()),
+            [true, true, false, false]
+        );
+    }
+}

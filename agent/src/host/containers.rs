@@ -1,0 +1,240 @@
+//! Containers by their control groups, version 2 or 1, under the names of cAdvisor. Their own names come from the files of their runtime.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
+
+use serde_json::Value;
+
+use super::files::{Files, Roots, field, number, words};
+use super::network;
+use crate::clock;
+use crate::page::Page;
+
+const CGROUPS: &str = "sys/fs/cgroup/";
+/// Where Docker, containerd and CRI-O or Podman describe a container, before and behind its id.
+const DESCRIPTIONS: [(&str, &str); 4] = [
+    ("var/lib/docker/containers/", "/config.v2.json"),
+    ("run/containerd/io.containerd.runtime.v2.task/k8s.io/", "/config.json"),
+    ("run/k3s/containerd/io.containerd.runtime.v2.task/k8s.io/", "/config.json"),
+    ("var/lib/containers/storage/overlay-containers/", "/userdata/config.json"),
+];
+/// Labels, and the annotations of containerd and of the others that have them, without `io.kubernetes.`.
+const ANNOTATIONS: [(&str, [&str; 2]); 4] = [
+    ("image", ["cri.image-name", "cri-o.ImageName"]),
+    ("namespace", ["cri.sandbox-namespace", "pod.namespace"]),
+    ("pod", ["cri.sandbox-name", "pod.name"]),
+    ("container", ["cri.container-name", "container.name"]),
+];
+
+/// Of a control group such as `docker-ID.scope` or `ID`.
+pub(super) fn container_id(name: &str) -> Option<&str> {
+    let id = name.trim_end_matches(".scope").rsplit(['-', ':']).next()?;
+    (id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) && !name.contains("conmon"))
+        .then_some(id)
+}
+
+struct Container {
+    labels: BTreeMap<&'static str, String>,
+    started_seconds: f64,
+}
+
+#[derive(Default)]
+pub(super) struct Containers {
+    is_version_1: bool,
+    /// By the paths of their control groups.
+    known: BTreeMap<String, Container>,
+}
+
+fn labels_of(roots: &Roots, path: &str, id: &str) -> BTreeMap<&'static str, String> {
+    let mut labels = BTreeMap::from([("id", path.to_owned())]);
+    let described = DESCRIPTIONS.iter().find_map(|(before, behind)| {
+        serde_json::from_str::<Value>(&roots.read(&[before, id, behind].concat())?).ok()
+    });
+    let Some(described) = described else { return labels };
+    labels.insert("name", described["Name"].as_str().unwrap_or(id).trim_start_matches('/').to_owned());
+    labels.extend(described["Config"]["Image"].as_str().map(|image| ("image", image.to_owned())));
+    let annotations = described.get("annotations").unwrap_or(&described["Config"]["Labels"]);
+    for (label, keys) in ANNOTATIONS {
+        labels.extend(
+            keys.iter().find_map(|key| {
+                Some((label, annotations[format!("io.kubernetes.{key}")].as_str()?.to_owned()))
+            }),
+        );
+    }
+    labels
+}
+
+impl Containers {
+    /// Looks which there are.
+    pub(super) fn find(&mut self, roots: &Roots) {
+        self.is_version_1 = roots.path("sys/fs/cgroup/memory/memory.usage_in_bytes").exists();
+        let top = if self.is_version_1 { "memory" } else { "." };
+        let (mut before, mut folders) = (std::mem::take(&mut self.known), vec![String::new()]);
+        while let Some(path) = folders.pop() {
+            let folder = roots.path(&[CGROUPS, top, &path].concat());
+            let Ok(found) = folder.metadata() else { continue };
+            if let Some(id) = path.rsplit('/').next().and_then(container_id) {
+                let new = || Container {
+                    labels: labels_of(roots, &path, id),
+                    started_seconds: found.mtime() as f64,
+                };
+                self.known.insert(path.clone(), before.remove(&path).unwrap_or_else(new));
+            } else if found.nlink() != 2 {
+                // With two links it has no folder in it, only dozens of files.
+                let below = folder
+                    .read_dir()
+                    .into_iter()
+                    .flatten()
+                    .flatten()
+                    .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+                folders.extend(below.map(|entry| format!("{path}/{}", entry.file_name().display())));
+            }
+        }
+    }
+
+    pub(super) fn collect(&self, files: &Files, page: &mut Page) {
+        for (path, container) in &self.known {
+            let labels = container.labels.iter().map(|(name, value)| (*name, &value[..])).collect();
+            let mut group = Group { files, page, path, labels, is_version_1: self.is_version_1 };
+            if group.memory().is_some() {
+                group.put("start_time_seconds", &[], Some(container.started_seconds));
+                group.put("last_seen", &[], Some((clock::now_ms() / 1000) as f64));
+                group.put("processes", &[], number(&group.read(["pids.current"; 2])));
+                group.cpu();
+                group.disks();
+                group.network();
+            }
+        }
+    }
+}
+
+/// One container while it is read. Pairs are for version 2 and version 1.
+struct Group<'a> {
+    files: &'a Files,
+    page: &'a mut Page,
+    path: &'a str,
+    labels: Vec<(&'a str, &'a str)>,
+    is_version_1: bool,
+}
+
+impl Group<'_> {
+    fn of<T: Copy>(&self, pair: [T; 2]) -> T {
+        pair[usize::from(self.is_version_1)]
+    }
+
+    fn read(&self, file: [&str; 2]) -> String {
+        let controller = file[1].split('.').next().unwrap_or_default();
+        self.files.text(&[CGROUPS, self.of([".", controller]), self.path, "/", self.of(file)])
+    }
+
+    fn put(&mut self, name: &str, more: &[(&str, &str)], value: Option<f64>) {
+        self.page.put(&["container_", name], &[&self.labels, more].concat(), value);
+    }
+
+    /// `None`: the container is gone.
+    fn memory(&mut self) -> Option<()> {
+        let (usage, stat) =
+            (number(&self.read(["memory.current", "memory.usage_in_bytes"]))?, self.read(["memory.stat"; 2]));
+        let get = |key| field(&stat, self.of(key));
+        let limit = number(&self.read(["memory.max", "memory.limit_in_bytes"])).filter(|limit| *limit < 1e18);
+        for (name, value) in [
+            ("memory_usage_bytes", Some(usage)),
+            (
+                "memory_working_set_bytes",
+                get(["inactive_file", "total_inactive_file"]).map(|inactive| (usage - inactive).max(0.0)),
+            ),
+            ("memory_rss", get(["anon", "total_rss"])),
+            ("memory_cache", get(["file", "total_cache"])),
+            ("memory_mapped_file", get(["file_mapped", "total_mapped_file"])),
+            (
+                "memory_swap",
+                field(&stat, "total_swap").or_else(|| number(&self.read(["memory.swap.current"; 2]))),
+            ),
+            ("oom_events_total", field(&self.read(["memory.events", "memory.oom_control"]), "oom_kill")),
+            ("spec_memory_limit_bytes", limit.or(Some(0.0))),
+        ] {
+            self.put(name, &[], value);
+        }
+        Some(())
+    }
+
+    fn cpu(&mut self) {
+        let stat = self.read(["cpu.stat"; 2]);
+        let seconds = |time: Option<f64>| Some(time? / self.of([1e6, 1e9]));
+        let used = |key, file| seconds(field(&stat, key).or_else(|| number(&self.read([file; 2]))));
+        let [quota, period] =
+            ["cpu.cfs_quota_us", "cpu.cfs_period_us"].map(|file| self.read(["cpu.max", file]));
+        for (name, value) in [
+            ("cpu_usage_seconds_total", used("usage_usec", "cpuacct.usage")),
+            ("cpu_user_seconds_total", used("user_usec", "cpuacct.usage_user")),
+            ("cpu_system_seconds_total", used("system_usec", "cpuacct.usage_sys")),
+            ("cpu_cfs_periods_total", field(&stat, "nr_periods")),
+            ("cpu_cfs_throttled_periods_total", field(&stat, "nr_throttled")),
+            (
+                "cpu_cfs_throttled_seconds_total",
+                seconds(field(&stat, self.of(["throttled_usec", "throttled_time"]))),
+            ),
+            ("spec_cpu_quota", quota.split(' ').next().and_then(number).filter(|quota| *quota > 0.0)),
+            ("spec_cpu_period", period.rsplit(' ').next().and_then(number)),
+        ] {
+            self.put(name, if name == "cpu_usage_seconds_total" { &[("cpu", "total")] } else { &[] }, value);
+        }
+    }
+
+    fn disks(&mut self) {
+        let [bytes, calls] = ["blkio.throttle.io_service_bytes", "blkio.throttle.io_serviced"]
+            .map(|file| self.read(["io.stat", file]));
+        for (name, text, key) in [
+            ("fs_reads_bytes_total", &bytes, [" rbytes=", " Read "]),
+            ("fs_writes_bytes_total", &bytes, [" wbytes=", " Write "]),
+            ("fs_reads_total", &calls, [" rios=", " Read "]),
+            ("fs_writes_total", &calls, [" wios=", " Write "]),
+        ] {
+            for line in text.lines() {
+                let Some((_, value)) = line.split_once(self.of(key)) else { continue };
+                let id = words(line)[0];
+                let about = self.files.text(&["sys/dev/block/", id, "/uevent"]);
+                let device = about
+                    .lines()
+                    .find_map(|line| line.strip_prefix("DEVNAME="))
+                    .map(|name| format!("/dev/{name}"));
+                self.put(
+                    name,
+                    &[("device", device.as_deref().unwrap_or(id))],
+                    value.split(' ').next().and_then(number),
+                );
+            }
+        }
+    }
+
+    /// The containers of a pod share their network. Only its sandbox, which has no such label, counts it.
+    fn network(&mut self) -> Option<()> {
+        if self.labels.iter().any(|(name, value)| *name == "container" && *value != "POD") {
+            return None;
+        }
+        // These are not held open: that would keep the network namespace alive.
+        let pids = self
+            .files
+            .roots
+            .read(&[CGROUPS, self.of([".", "memory"]), self.path, "/cgroup.procs"].concat())?;
+        let text = self.files.roots.read(&["proc/", pids.lines().next()?, "/net/dev"].concat())?;
+        for (interface, counters) in
+            network::counters(&text).filter(|(name, _)| *name != "lo" && !name.starts_with("veth"))
+        {
+            for ((direction, name), value) in counters {
+                let name = match name {
+                    "bytes" | "packets" => name,
+                    "errs" => "errors",
+                    "drop" => "packets_dropped",
+                    _ => continue,
+                };
+                self.put(
+                    &["network_", direction, name, "_total"].concat(),
+                    &[("interface", interface)],
+                    Some(value),
+                );
+            }
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,160 @@
+//! The files of the kernel. They stay open: finding and opening one costs more than reading it.
+//!
+//! Paths begin with `proc/`, `sys/` or another folder of the host's root, and come in parts, so that a round makes few strings.
+
+use std::cell::RefCell;
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use foldhash::HashMap;
+
+use crate::saved;
+
+/// Each takes a page of the kernel's memory.
+const HELD_MAX: usize = 512;
+
+/// Where the host's folders are.
+#[derive(Clone, clap::Args)]
+pub(crate) struct Roots {
+    /// The host's root folder, if the agent runs in a container.
+    #[arg(long = "root.fs", value_name = "DIR", default_value = "/", global = true, value_parser = absolute)]
+    fs: PathBuf,
+    /// The host's /proc [default: below --root.fs].
+    #[arg(long = "root.proc", value_name = "DIR", global = true, value_parser = absolute)]
+    proc: Option<PathBuf>,
+    /// The host's /sys [default: below --root.fs].
+    #[arg(long = "root.sys", value_name = "DIR", global = true, value_parser = absolute)]
+    sys: Option<PathBuf>,
+    /// The host's /run/udev [default: below --root.fs].
+    #[arg(long = "root.udev", value_name = "DIR", global = true, value_parser = absolute)]
+    udev: Option<PathBuf>,
+}
+
+/// The agent changes its working directory later.
+fn absolute(path: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(path)
+}
+
+impl Roots {
+    pub(crate) fn path(&self, path: &str) -> PathBuf {
+        let moved = [("proc/", &self.proc), ("sys/", &self.sys), ("run/udev/", &self.udev)];
+        let moved =
+            moved.into_iter().find_map(|(start, root)| Some(root.as_ref()?.join(path.strip_prefix(start)?)));
+        moved.unwrap_or_else(|| self.fs.join(path.trim_start_matches('/')))
+    }
+
+    /// A file that is not read again soon, without blanks at its ends.
+    pub(crate) fn read(&self, path: &str) -> Option<String> {
+        content(&File::open(self.path(path)).ok()?)
+    }
+}
+
+fn content(file: &File) -> Option<String> {
+    let (mut bytes, mut buffer) = (Vec::new(), [0; 4096]);
+    loop {
+        let len = file.read_at(&mut buffer, bytes.len() as u64).ok()?;
+        bytes.extend_from_slice(&buffer[..len]);
+        // The kernel gives whole lines, as many as fit into a page. So little is a file of one value.
+        if len == 0 || bytes.len() < 24 {
+            let text = bytes.trim_ascii();
+            return Some(
+                str::from_utf8(text)
+                    .map_or_else(|_| String::from_utf8_lossy(text).into_owned(), str::to_owned),
+            );
+        }
+    }
+}
+
+struct Held {
+    /// `None`: it is not there.
+    file: Option<File>,
+    is_used: bool,
+}
+
+/// See the module's description.
+pub(crate) struct Files {
+    pub(crate) roots: Roots,
+    held: RefCell<HashMap<String, Held>>,
+    folders: RefCell<HashMap<String, Rc<[String]>>>,
+}
+
+impl Files {
+    pub(crate) fn new(roots: &Roots) -> Self {
+        Self { roots: roots.clone(), held: RefCell::default(), folders: RefCell::default() }
+    }
+
+    /// Forgets what folders have and which files are missing, and closes those that nobody has read since the last time.
+    pub(super) fn look_again(&self) {
+        self.folders.borrow_mut().clear();
+        self.held.borrow_mut().retain(|_, held| std::mem::take(&mut held.is_used) && held.file.is_some());
+    }
+
+    pub(crate) fn read(&self, path: &[&str]) -> Option<String> {
+        let (path, mut all) = (path.concat(), self.held.borrow_mut());
+        if let Some(held) = all.get_mut(&path) {
+            held.is_used = true;
+            if let Some(text) = content(held.file.as_ref()?) {
+                return Some(text);
+            }
+            // Its device is gone, and another may have its name.
+            all.remove(&path);
+        }
+        let file = File::open(self.roots.path(&path)).ok();
+        let text = file.as_ref().and_then(content);
+        if all.len() < HELD_MAX {
+            all.insert(path, Held { file, is_used: true });
+        }
+        text
+    }
+
+    pub(super) fn text(&self, path: &[&str]) -> String {
+        self.read(path).unwrap_or_default()
+    }
+
+    pub(super) fn number(&self, path: &[&str]) -> Option<f64> {
+        let text = self.read(path)?;
+        text.strip_prefix("0x").map_or_else(|| number(&text), hexadecimal)
+    }
+
+    /// The names in a folder, sorted.
+    pub(super) fn list(&self, path: &[&str]) -> Rc<[String]> {
+        let mut folders = self.folders.borrow_mut();
+        Rc::clone(
+            folders
+                .entry(path.concat())
+                .or_insert_with_key(|path| saved::names_in(self.roots.path(path)).into()),
+        )
+    }
+
+    /// Of the entries of a folder that are a word and a number: the number, and the path with a slash at its end.
+    pub(super) fn numbered(&self, folder: &str, word: &str) -> Vec<(String, String)> {
+        let names = self.list(&[folder]);
+        let numbers = names
+            .iter()
+            .filter_map(|name| name.strip_prefix(word))
+            .filter(|rest| rest.parse::<u32>().is_ok());
+        numbers.map(|number| (number.to_owned(), [folder, word, number, "/"].concat())).collect()
+    }
+}
+
+pub(crate) fn number(word: &str) -> Option<f64> {
+    word.parse().ok()
+}
+
+pub(super) fn hexadecimal(word: &str) -> Option<f64> {
+    u64::from_str_radix(word, 16).ok().map(|number| number as f64)
+}
+
+pub(crate) fn words(line: &str) -> Vec<&str> {
+    let mut words = Vec::with_capacity(24);
+    words.extend(line.split_ascii_whitespace());
+    words
+}
+
+/// The number that follows a key at the beginning of a line.
+pub(crate) fn field(text: &str, key: &str) -> Option<f64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix([' ', ':']))?;
+    number(rest.split_ascii_whitespace().next()?)
+}

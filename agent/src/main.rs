@@ -1,0 +1,206 @@
+//! `saturn-agent`: the light process on every monitored host. One thread; others only for calls that can hang.
+//!
+//! * Sources make rounds: `host.rs`, `scrape.rs` with `discovery.rs`, `scripts.rs` and `pushed.rs`. Most do it by way of a `page.rs`.
+//! * `outlet.rs` takes all rounds into a `spool.rs` for each receiver, and sends them from there.
+//! * `life.rs` starts and stops all that, by `config.rs`. `fleet.rs` sends heartbeats and tries remote configurations.
+//! * `health.rs` collects what is wrong, and `status.rs` tells it. `explore.rs` has the commands that only look.
+
+mod client;
+mod clock;
+mod config;
+mod discovery;
+mod explore;
+mod fleet;
+mod health;
+mod host;
+mod life;
+mod outlet;
+mod page;
+mod pushed;
+mod saved;
+mod scrape;
+mod scripts;
+mod server;
+mod spool;
+mod status;
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use clap::{Parser, Subcommand};
+use rustix::process::{Resource, Rlimit};
+use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
+
+use config::Config;
+use config::agent::Profile;
+use config::units::Selector;
+use host::files::Roots;
+
+const USUAL_FILE: &str = "/etc/saturn-agent/agent.yml";
+
+/// Collects the metrics of this host and of its programs, and delivers them through outages and restarts.
+#[derive(Parser)]
+#[command(version)]
+struct Cli {
+    /// The configuration; a prometheus.yml works as it is [default: /etc/saturn-agent/agent.yml].
+    #[arg(long = "config.file", alias = "config", value_name = "FILE", global = true)]
+    file: Option<PathBuf>,
+    /// Without any configuration: send this host's metrics to this address of Saturn.
+    #[arg(long, value_name = "URL", conflicts_with = "file")]
+    endpoint: Vec<String>,
+    /// error, warn, info or debug.
+    #[arg(long = "log.level", value_name = "LEVEL", default_value = "info", global = true)]
+    level: LevelFilter,
+    /// For `saturn demo`: stop when the parent process ends, however it ends.
+    #[arg(long, hide = true)]
+    end_with_parent: bool,
+    #[command(flatten)]
+    roots: Roots,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Check the configuration.
+    Check,
+    /// Ask the running agent how it is. Exits with 1 if it has a problem.
+    Status,
+    /// Print the metrics of this host once.
+    Once {
+        /// Instead of the one of the configuration.
+        #[arg(long)]
+        profile: Option<Profile>,
+    },
+    /// Print a job for each local program that answers /metrics. Asks every listening port of this host.
+    Discover,
+    /// Print the targets of all jobs as JSON, before and after relabelling.
+    Targets,
+    /// Show what each relabel rule does to the discovered targets, or to a series.
+    Relabel {
+        /// Only this job.
+        #[arg(long)]
+        job: Option<String>,
+        /// Apply metric_relabel_configs to this series, such as 'http_requests_total{code="200"}'.
+        series: Option<String>,
+        #[arg(long, hide = true)]
+        explain: bool,
+    },
+    /// Before the host is taken away, with the agent stopped: end its series and take it out of the inventory.
+    Retire,
+}
+
+impl Cli {
+    fn read(&self) -> anyhow::Result<(String, Config)> {
+        let Some(file) = &self.file else {
+            let text = serde_json::json!({"agent": {"endpoints": self.endpoint}}).to_string();
+            return Config::new(&text, None).map(|config| (text, config));
+        };
+        let text = config::read(file)?;
+        let config =
+            Config::new(&text, None).with_context(|| format!("invalid configuration {}", file.display()))?;
+        if !config.agent.exec.is_empty() {
+            config::ensure_trusted(file)?;
+        }
+        config.warn_of_ignored_keys();
+        Ok((text, config))
+    }
+
+    /// Returns what to print.
+    async fn execute(&self, command: &Command) -> anyhow::Result<String> {
+        let (mut config, mut text) = (self.read()?.1, String::new());
+        match command {
+            Command::Check => {
+                text = format!(
+                    "{} is valid\n",
+                    self.file.as_ref().context("name a file with --config.file")?.display()
+                )
+            }
+            Command::Status => {
+                let path = life::status_socket(&config);
+                let asked = std::os::unix::net::UnixStream::connect(&path).and_then(std::io::read_to_string);
+                text = asked.with_context(|| format!("no agent answers at {}", path.display()))?;
+            }
+            Command::Once { profile } => {
+                config.agent.host.profile = profile.unwrap_or(config.agent.host.profile);
+                text = status::exposition(&host::Host::new(&config.into(), &self.roots).rounds(
+                    0,
+                    &Default::default(),
+                    &Default::default(),
+                ));
+            }
+            Command::Discover => text = explore::local_jobs(&self.roots, &config.agent.instance).await,
+            Command::Targets => {
+                let targets =
+                    futures::future::try_join_all(config.scrape_configs.iter().map(explore::targets)).await?;
+                text = serde_json::to_string_pretty(&targets.concat())? + "\n";
+            }
+            Command::Relabel { job: wanted, series, .. } => {
+                config
+                    .scrape_configs
+                    .retain(|job| wanted.as_ref().is_none_or(|wanted| *wanted == job.job_name));
+                anyhow::ensure!(!config.scrape_configs.is_empty(), "the configuration has no such job");
+                for job in &config.scrape_configs {
+                    text += &match series.clone().map(Selector::try_from).transpose()? {
+                        Some(series) => explore::explain(
+                            &job.metric_relabel_configs,
+                            series.0.iter().map(|one| (one.name().into(), one.value().into())).collect(),
+                        ),
+                        None => explore::explain_targets(job).await,
+                    };
+                }
+            }
+            Command::Retire => {
+                text = format!("{} is retired\n", config.agent.instance);
+                tokio::task::LocalSet::new().run_until(life::retire(config)).await?;
+            }
+        }
+        Ok(text)
+    }
+
+    fn run(mut self) -> anyhow::Result<ExitCode> {
+        let logs = tracing_logfmt::builder().with_target(false).layer().with_writer(std::io::stderr);
+        tracing::subscriber::set_global_default(tracing_subscriber::registry().with(self.level).with(logs))?;
+        let usual = Some(Path::new(USUAL_FILE)).filter(|file| file.exists() && self.endpoint.is_empty());
+        self.file = self.file.as_deref().or(usual).map(std::path::absolute).transpose()?;
+        // As in Prometheus, paths in the configuration begin at its folder.
+        if let Some(folder) = self.file.as_ref().and_then(|file| file.parent()) {
+            std::env::set_current_dir(folder)
+                .with_context(|| format!("cannot enter {}", folder.display()))?;
+        }
+        if self.end_with_parent {
+            rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))?;
+        }
+        // Each target keeps a connection.
+        let files = rustix::process::getrlimit(Resource::Nofile);
+        let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().max_blocking_threads(16).enable_all().build()?;
+        let text = match &self.command {
+            Some(command) => runtime.block_on(self.execute(command)),
+            None => runtime.block_on(life::run(|| self.read(), &self.roots)).map(|()| String::new()),
+        };
+        // A lookup of a name may hang.
+        runtime.shutdown_background();
+        let text = text?;
+        let _ = std::io::stdout().write_all(text.as_bytes());
+        Ok(u8::from(matches!(self.command, Some(Command::Status)) && !text.ends_with(status::ALL_IS_WELL))
+            .into())
+    }
+}
+
+fn main() -> ExitCode {
+    // An agent with a dead task must not look alive.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::abort();
+    }));
+    Cli::parse().run().unwrap_or_else(|error| {
+        let _ = writeln!(std::io::stderr(), "saturn-agent: {error:#}");
+        ExitCode::FAILURE
+    })
+}

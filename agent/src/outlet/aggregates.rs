@@ -1,0 +1,137 @@
+//! All rules of aggregation: which series of a source feed which, and their states on disk.
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use saturn_model::Labels;
+use saturn_proto::rounds::{Round, Series};
+use saturn_proto::senders::{Point, Value};
+
+use super::aggregate::{Sample, State, group_of, infix};
+use super::rewrite::{BySource, Rewrite};
+use crate::clock::{hash, ms};
+use crate::config::Config;
+use crate::health::Health;
+use crate::page::layout::Pool;
+use crate::saved;
+
+/// A series that feeds a rule.
+struct Feed {
+    at: usize,
+    rule: usize,
+    input: u64,
+    group: Labels,
+    has_appeared: bool,
+}
+
+pub(super) struct Aggregates {
+    config: Rc<Config>,
+    /// Of each rule: the source of its outputs, its file and its state.
+    rules: Vec<(u64, PathBuf, State)>,
+    /// With what is left of the rounds, and hashes of the inputs and of their metrics.
+    plans: BySource<(Vec<Feed>, Rewrite, HashSet<u64>)>,
+}
+
+impl Aggregates {
+    pub(super) fn open(config: &Rc<Config>) -> Self {
+        let rules = config.agent.aggregate.iter().map(|rule| {
+            let outputs: String = rule.outputs.iter().map(|output| &output.name[..]).collect();
+            let source = hash(&[&format!("{:?}", rule.r#match.0), &infix(rule), &outputs]);
+            let path = config.agent.spool.path.join(format!("aggregate-{source:016x}"));
+            let state = saved::read(&path).and_then(|bytes| postcard::from_bytes(&bytes).ok());
+            (source, path, state.unwrap_or_default())
+        });
+        Self { config: Rc::clone(config), rules: rules.collect(), plans: BySource::default() }
+    }
+
+    /// Returns the round without the series that only feed rules. Native histograms feed none.
+    pub(super) fn take(&mut self, round: Round, pool: &Pool, health: &Health) -> Round {
+        let settings = &self.config.agent;
+        if settings.aggregate.is_empty() {
+            return round;
+        }
+        let changed = self
+            .plans
+            .0
+            .get_mut(&round.source)
+            .filter(|(id, _)| round.is_regular && *id != round.dictionary.id());
+        let known = changed.map(|(_, (_, _, known))| std::mem::take(known)).unwrap_or_default();
+        let (feeds, rest, _) = self.plans.get(&round, || {
+            let (mut feeds, mut consumed, mut seen) = (Vec::new(), HashSet::new(), HashSet::new());
+            let series = round.dictionary.iter().enumerate();
+            for (at, Series { labels, .. }) in
+                series.filter(|(at, _)| !matches!(round.point(*at).value, Some(Value::Histogram(_))))
+            {
+                for (number, rule) in
+                    settings.aggregate.iter().enumerate().filter(|(_, rule)| rule.r#match.matches(&labels))
+                {
+                    let (input, group) =
+                        (hash(&[labels.as_encoded()]), group_of(rule, &labels, &settings.instance));
+                    // A whole metric that appears was only not seen: the scrape failed, or a part of the target did.
+                    let metric = hash(&[labels.metric_name()]);
+                    feeds.push(Feed {
+                        at,
+                        rule: number,
+                        input,
+                        group,
+                        has_appeared: known.contains(&metric) && !known.contains(&input),
+                    });
+                    seen.extend([metric, input]);
+                    consumed.extend((!rule.keep_input).then(|| labels.clone()));
+                }
+            }
+            (
+                feeds,
+                Rewrite::new(&round, pool, |series| {
+                    Some(series).filter(|series| !consumed.contains(&series.labels))
+                }),
+                seen,
+            )
+        });
+        for feed in feeds {
+            let Point { time_ms, start_ms, value: Some(Value::Float(value)), .. } = round.point(feed.at)
+            else {
+                continue;
+            };
+            let rule = &settings.aggregate[feed.rule];
+            let is_new = std::mem::take(&mut feed.has_appeared)
+                || time_ms.saturating_sub(start_ms) <= ms(rule.interval.0);
+            if value.is_finite()
+                && self.rules[feed.rule].2.add(
+                    rule,
+                    &feed.group,
+                    &Sample { input: feed.input, time_ms, value, is_new },
+                )
+            {
+                health.count("aggregate_late_total", 1);
+            }
+        }
+        rest.apply(&round)
+    }
+
+    /// The outputs of a rule's window. They are saved before anybody sees them, so that no total falls after a kill.
+    pub(super) fn close(&mut self, rule: usize, end_ms: i64, health: &Health) -> Round {
+        let (source, _, state) = &mut self.rules[rule];
+        let outputs = state.close(&self.config.agent.aggregate[rule], end_ms).into_iter();
+        let round = Round::of_points(
+            *source,
+            end_ms,
+            outputs.map(|(labels, value)| (Series::new(labels), Point::float(end_ms, value))),
+        );
+        self.save(rule, health);
+        round
+    }
+
+    pub(super) fn save(&self, rule: usize, health: &Health) {
+        let (_, path, state) = &self.rules[rule];
+        health.note(
+            "state of aggregates",
+            saved::write(path, &postcard::to_allocvec(state).expect("plain data can be written")),
+        );
+    }
+
+    pub(super) fn forget(&mut self, source: u64) {
+        self.plans.0.remove(&source);
+    }
+}

@@ -1,0 +1,275 @@
+//! One address of a receiver: the protocol that it speaks, what its answers mean, and whether it is worth trying.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use reqwest::Response;
+use saturn_proto::fleet::{LANE_HEADER, REPLAY_RATE_HEADER};
+use saturn_proto::remote_write2::WRITTEN_HEADERS;
+use saturn_proto::rounds::{self, ROWS_PATH, ROWS_TYPE, Round};
+use saturn_proto::snappy;
+
+use crate::client::{self, Client};
+use crate::clock::hash;
+use crate::config::agent::{self, Settings, Wire};
+use crate::config::units::Address;
+
+/// So many failures in a row open the circuit.
+const FAILURES_MAX: u32 = 3;
+const OPEN_MIN: Duration = Duration::from_secs(30);
+const OPEN_MAX: Duration = Duration::from_mins(5);
+/// Then the better protocol is tried again.
+const FALLBACK_FOR: Duration = Duration::from_hours(1);
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Lane {
+    /// Fresh rounds, at once.
+    Live,
+    /// The backlog, oldest first.
+    Replay,
+}
+
+/// What all endpoints of a receiver share.
+pub(super) struct Link {
+    pub(super) client: Client,
+    pub(super) headers: BTreeMap<String, String>,
+    pub(super) timeout: Duration,
+    pub(super) wire: Wire,
+}
+
+/// The receiver is done with the rounds.
+#[derive(Default)]
+pub(super) struct Delivered {
+    /// Samples that it will never take, and why.
+    pub(super) refused: u64,
+    pub(super) complaint: Option<String>,
+    /// Only a receiver that takes samples in any order names one.
+    pub(super) replay_rate: Option<u64>,
+}
+
+/// The rounds must be sent again.
+pub(super) struct Failed {
+    pub(super) error: anyhow::Error,
+    /// `None`: there was no answer.
+    pub(super) status: Option<u16>,
+    pub(super) retry_after: Duration,
+}
+
+impl From<anyhow::Error> for Failed {
+    fn from(error: anyhow::Error) -> Self {
+        Self { error, status: None, retry_after: Duration::ZERO }
+    }
+}
+
+pub(super) struct Endpoint {
+    /// As it is configured.
+    pub(super) address: Address,
+    write: Address,
+    pub(super) subject: String,
+    failures: Cell<u32>,
+    pub(super) failed_at: Cell<Option<Instant>>,
+    open_for: Cell<Duration>,
+    fallback: Cell<Option<(Wire, Instant)>>,
+    /// Of one request. Each 413 halves it.
+    samples_max: Cell<usize>,
+}
+
+/// The endpoints that this agent uses, in the order in which it tries them.
+///
+/// Within a priority, all agents of a tenant choose the same few, so that the tenant's trouble reaches no others. Among those, hosts spread
+/// evenly and each stays with its first choice, whose caches know its series. Both by rendezvous hashing.
+pub(super) fn chosen(settings: &Settings) -> Vec<Address> {
+    let mut by_priority: BTreeMap<u8, Vec<Address>> = BTreeMap::new();
+    for endpoint in &settings.endpoints {
+        let (address, priority) = match endpoint {
+            agent::Endpoint::Plain(address) => (address, 0),
+            agent::Endpoint::Ranked { url, priority } => (url, *priority),
+        };
+        by_priority.entry(priority).or_default().push(address.clone());
+    }
+    for addresses in by_priority.values_mut() {
+        if let Some(tenant) = &settings.tenant {
+            addresses.sort_by_cached_key(|address| hash(&[tenant, &address.to_string()]));
+            addresses.truncate(settings.endpoints_per_tenant.map_or(3, usize::from));
+        }
+        addresses.sort_by_cached_key(|address| hash(&[&settings.instance, &address.to_string()]));
+    }
+    by_priority.into_values().flatten().collect()
+}
+
+fn number(response: &Response, header: &str) -> Option<u64> {
+    client::header(response.headers(), header).parse().ok()
+}
+
+/// How many samples the receiver says that it stored.
+fn written(response: &Response) -> Option<u64> {
+    WRITTEN_HEADERS[..2].iter().filter_map(|header| number(response, header)).reduce(u64::saturating_add)
+}
+
+fn halves(rounds: &[Round]) -> [Vec<Round>; 2] {
+    match rounds {
+        [only] => [0..only.values.len() / 2, only.values.len() / 2..only.values.len()]
+            .map(|places| vec![only.only(places)]),
+        _ => <[_; 2]>::from(rounds.split_at(rounds.len() / 2)).map(<[_]>::to_vec),
+    }
+}
+
+impl Link {
+    pub(super) async fn post(
+        &self,
+        address: &Address,
+        headers: &[(&str, &str)],
+        body: Vec<u8>,
+    ) -> anyhow::Result<Response> {
+        let headers =
+            self.headers.iter().map(|(name, value)| (&name[..], &value[..])).chain(headers.iter().copied());
+        let request = headers
+            .fold(self.client.post(address).await?, |request, (name, value)| request.header(name, value));
+        request.timeout(self.timeout).body(body).send().await.map_err(client::cause)
+    }
+}
+
+impl Endpoint {
+    pub(super) fn new(address: Address, write: Address) -> Self {
+        let (failures, failed_at, open_for, fallback) = Default::default();
+        Self {
+            subject: format!("endpoint {address}"),
+            address,
+            write,
+            failures,
+            failed_at,
+            open_for,
+            fallback,
+            samples_max: usize::MAX.into(),
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.failed_at.get().is_some_and(|failed_at| failed_at.elapsed() < self.open_for.get())
+    }
+
+    pub(super) fn note_failure(&self) {
+        self.failures.update(|failures| failures.saturating_add(1));
+        self.failed_at.set(Some(Instant::now()));
+        let open_for = self
+            .failures
+            .get()
+            .checked_sub(FAILURES_MAX)
+            .map(|more| OPEN_MAX.min(OPEN_MIN * (1 << more.min(4))));
+        self.open_for.set(open_for.unwrap_or_default().mul_f64(0.5 + fastrand::f64()));
+    }
+
+    pub(super) fn note_success(&self) {
+        self.failures.set(0);
+        self.failed_at.set(None);
+    }
+
+    /// Sends rounds, in as many requests as the endpoint needs.
+    pub(super) async fn send(&self, link: &Link, rounds: &[Round], lane: Lane) -> Result<Delivered, Failed> {
+        let size: usize = rounds.iter().map(|round| round.values.len()).sum();
+        if size <= self.samples_max.get() {
+            let response = self.negotiate(link, rounds, lane).await?;
+            if response.status() != 413 || size <= 1 {
+                return judge(response, rounds).await;
+            }
+            self.samples_max.set((size / 2).max(100));
+        }
+        let mut all = Delivered::default();
+        for half in halves(rounds) {
+            let one = Box::pin(self.send(link, &half, lane)).await?;
+            all = Delivered {
+                refused: all.refused + one.refused,
+                complaint: all.complaint.or(one.complaint),
+                ..one
+            };
+        }
+        Ok(all)
+    }
+
+    /// The answer to the best protocol that the endpoint understands.
+    async fn negotiate(&self, link: &Link, rounds: &[Round], lane: Lane) -> anyhow::Result<Response> {
+        let fallback = self.fallback.get().filter(|(_, since)| since.elapsed() < FALLBACK_FOR);
+        let (mut wire, mut lacks_dictionaries) = (fallback.map_or(link.wire, |(wire, _)| wire), false);
+        loop {
+            let (content_type, version, body) = match wire {
+                Wire::Rows => (ROWS_TYPE, "2.0.0", rounds::rows(rounds, |_| lacks_dictionaries)),
+                Wire::RemoteWrite2 => (
+                    "application/x-protobuf;proto=io.prometheus.write.v2.Request",
+                    "2.0.0",
+                    rounds::remote_write_2(rounds),
+                ),
+                Wire::RemoteWrite1 => ("application/x-protobuf", "0.1.0", rounds::remote_write_1(rounds)),
+            };
+            let address = if wire == Wire::Rows { &self.address.below(ROWS_PATH) } else { &self.write };
+            let mut headers = vec![
+                ("content-type", content_type),
+                ("content-encoding", "snappy"),
+                ("x-prometheus-remote-write-version", version),
+            ];
+            headers.extend((lane == Lane::Replay).then_some((LANE_HEADER, "replay")));
+            let packed = snappy::compress(&body);
+            drop(body);
+            let response = link.post(address, &headers, packed).await?;
+            wire = match (wire, response.status().as_u16(), written(&response)) {
+                // All of them: behind a load balancer the next request meets another node.
+                (Wire::Rows, 409, _) if !std::mem::replace(&mut lacks_dictionaries, true) => continue,
+                (Wire::Rows, 404 | 405 | 409 | 415, _) | (Wire::Rows, 200..300 | 400, None) => {
+                    Wire::RemoteWrite2
+                }
+                // An old receiver takes 2.0 for an empty request of 1.0.
+                (Wire::RemoteWrite2, 415, _) | (Wire::RemoteWrite2, 200..300 | 400, None) => {
+                    Wire::RemoteWrite1
+                }
+                _ => return Ok(response),
+            };
+            tracing::info!(endpoint = %self.address, protocol = ?wire, "using an older protocol for an hour");
+            self.fallback.set(Some((wire, Instant::now())));
+        }
+    }
+}
+
+async fn judge(response: Response, rounds: &[Round]) -> Result<Delivered, Failed> {
+    let samples = rounds.iter().map(|round| round.samples() as u64).sum::<u64>();
+    let (status, replay_rate) = (response.status().as_u16(), number(&response, REPLAY_RATE_HEADER));
+    let refused = match status {
+        200..300 => samples.saturating_sub(written(&response).unwrap_or(samples)),
+        400 | 409 | 413 | 422 => samples.saturating_sub(written(&response).unwrap_or_default()),
+        // After a 401 or a 404 the endpoint is wrong, not the samples.
+        _ => {
+            let retry_after =
+                Duration::from_secs(number(&response, "retry-after").unwrap_or(1)).min(OPEN_MAX);
+            return Err(Failed {
+                error: anyhow!(client::complaint(response).await),
+                status: Some(status),
+                retry_after,
+            });
+        }
+    };
+    let complaint = if refused > 0 { Some(client::complaint(response).await) } else { None };
+    Ok(Delivered { refused, complaint, replay_rate })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn order(tenant: &str, host: usize) -> Vec<String> {
+        let near: String = (0..12).map(|node| format!(", 'http://n{node}'")).collect();
+        let text = format!(
+            "{{tenant: {tenant}, instance: h{host}, endpoints: [{{url: 'http://far', priority: 1}}{near}]}}"
+        );
+        chosen(&crate::config::parse(&text).expect("valid")).iter().map(Address::to_string).collect()
+    }
+
+    #[test]
+    fn the_hosts_of_a_tenant_spread_over_its_own_few_nodes() {
+        let firsts = |tenant| (0..40).map(|host| order(tenant, host).swap_remove(0)).collect::<BTreeSet<_>>();
+        assert_eq!(firsts("a"), order("a", 0)[..3].iter().cloned().collect());
+        assert_ne!(firsts("a"), firsts("b"));
+        assert_eq!(order("a", 0)[3..], ["http://far"]);
+    }
+}

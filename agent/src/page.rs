@@ -1,0 +1,148 @@
+//! What a target or a collector says at one time, split into its shape and its values.
+//!
+//! The shape is the text of all series and of their metadata. It rarely changes, so a round only hashes it. Labels are parsed, checked and
+//! relabelled when the hash is new (`series.rs`), and `layout.rs` remembers what came of that. `text.rs` and `protobuf.rs` read what targets
+//! send; collectors write pages directly (`feed.rs`).
+
+pub(crate) mod feed;
+pub(crate) mod layout;
+mod protobuf;
+pub(crate) mod series;
+mod text;
+
+#[cfg(test)]
+mod tests;
+
+use anyhow::{anyhow, bail};
+use saturn_proto::rounds::Detail;
+use saturn_proto::senders::Syntax;
+
+/// Ends each line of a shape. UTF-8 does not have this byte.
+const END: u8 = 0xff;
+/// Begins the line of a series with a time of its own.
+const TIMED: u8 = b'@';
+/// The time of an exemplar that names none.
+const NO_TIME: i64 = i64::MIN;
+
+/// How a page is read.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Reading {
+    pub(crate) takes_native: bool,
+    pub(crate) keeps_classic: bool,
+    pub(crate) converts_classic: bool,
+    pub(crate) takes_start_times: bool,
+    /// Reading ends once the page has more.
+    pub(crate) series_max: Option<usize>,
+}
+
+/// See the module's description.
+#[derive(Default)]
+pub(crate) struct Page {
+    shape: Vec<u8>,
+    is_open_metrics: bool,
+    pub(crate) values: Vec<f64>,
+    /// By the place of their value, ascending.
+    pub(crate) details: Vec<(usize, Detail)>,
+}
+
+/// The syntax that a `Content-Type` names. It is never guessed.
+pub(crate) fn syntax_of(content_type: &str, fallback: Option<Syntax>) -> anyhow::Result<Syntax> {
+    let mut parts = content_type.split(';').map(str::trim);
+    let problem = match parts.next().unwrap_or_default().to_ascii_lowercase().as_str() {
+        "" => "non-compliant scrape target sending blank Content-Type".to_owned(),
+        _ if parts.any(|part| !part.is_empty() && !part.contains('=')) => {
+            format!("cannot parse Content-Type {content_type:?}")
+        }
+        "text/plain" => return Ok(Syntax::Classic),
+        "application/openmetrics-text" => return Ok(Syntax::OpenMetrics),
+        "application/vnd.google.protobuf" => return Ok(Syntax::Protobuf),
+        _ => format!("received unsupported Content-Type {content_type:?}"),
+    };
+    fallback.ok_or_else(|| anyhow!("{problem} and no fallback_scrape_protocol specified for target"))
+}
+
+impl Page {
+    /// Adds a body. After an error the page has what came before it.
+    pub(crate) fn read(&mut self, body: &[u8], syntax: Syntax, reading: Reading) -> anyhow::Result<()> {
+        self.is_open_metrics = syntax == Syntax::OpenMetrics;
+        self.shape.reserve(body.len());
+        self.values.reserve(body.len() / 64);
+        if syntax == Syntax::Protobuf {
+            return protobuf::read(self, body, reading);
+        }
+        match str::from_utf8(body) {
+            Ok(body) => text::read(self, body, reading),
+            Err(error) => bail!("invalid UTF-8 at byte {}", error.valid_up_to()),
+        }
+    }
+
+    pub(crate) fn has_room(&self, reading: Reading) -> bool {
+        reading.series_max.is_none_or(|max| self.values.len() <= max)
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.shape.clear();
+        self.values.clear();
+        self.details.clear();
+    }
+
+    /// Adds a page without details.
+    pub(crate) fn append(&mut self, other: &Self) {
+        self.shape.extend_from_slice(&other.shape);
+        self.values.extend_from_slice(&other.values);
+    }
+
+    /// Adds a sample, if there is a value. The name comes in parts, so that a round makes no strings.
+    pub(crate) fn put(&mut self, name: &[&str], labels: &[(&str, &str)], value: impl Into<Option<f64>>) {
+        if let Some(value) = value.into() {
+            self.put_series(name, labels);
+            self.values.push(value);
+        }
+    }
+
+    fn put_series(&mut self, name: &[&str], labels: &[(&str, &str)]) {
+        self.shape.push(b'{');
+        self.put_quoted(name);
+        for (name, value) in labels {
+            self.shape.push(b',');
+            self.put_quoted(&[name]);
+            self.shape.push(b'=');
+            self.put_quoted(&[value]);
+        }
+        self.shape.extend([b'}', END]);
+    }
+
+    fn put_quoted(&mut self, parts: &[&str]) {
+        self.shape.push(b'"');
+        for part in parts {
+            if memchr::memchr2(b'"', b'\\', part.as_bytes()).is_some() {
+                self.shape.extend_from_slice(part.replace('\\', "\\\\").replace('"', "\\\"").as_bytes());
+            } else {
+                self.shape.extend_from_slice(part.as_bytes());
+            }
+        }
+        self.shape.push(b'"');
+    }
+
+    fn put_line(&mut self, line: &str) {
+        self.shape.extend_from_slice(line.as_bytes());
+        self.shape.push(END);
+    }
+
+    /// Of the sample that is added next.
+    fn put_detail(&mut self, detail: Detail) {
+        self.shape.extend(detail.time_ms.map(|_| TIMED));
+        if detail != Detail::default() {
+            self.details.push((self.values.len(), detail));
+        }
+    }
+
+    fn shape_hash(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&self.shape) ^ u64::from(self.is_open_metrics)
+    }
+}
+
+/// A text with `_` for each character that the name of a label may not have.
+pub(crate) fn sanitized(text: &str) -> String {
+    text.replace(|next: char| !next.is_ascii_alphanumeric(), "_")
+}

@@ -1,0 +1,66 @@
+//! A source whose pages the agent writes itself, or a script does: they only get the labels `job` and `instance`.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use saturn_model::{MetricMetadata, MetricType};
+use saturn_proto::rounds::Round;
+
+use super::layout::{Kept, Layout, Pool, labels_of};
+use super::{Page, Reading};
+use crate::clock::hash;
+
+pub(crate) struct Feed {
+    source: u64,
+    labels: [(&'static str, String); 2],
+    layout: Option<Layout>,
+}
+
+/// The agent's own metrics follow the conventions, so their names tell their types.
+fn metadata_of(name: &str) -> Option<Arc<MetricMetadata>> {
+    let begins = |starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
+    let is_typed = begins(&["node_", "container_", "namedprocess_", "saturn_agent_"])
+        && !begins(&["node_netstat_", "node_vmstat_", "node_zfs_arc_"]);
+    let kind = if name.ends_with("_total") { MetricType::Counter } else { MetricType::Gauge };
+    is_typed.then(|| {
+        Arc::new(MetricMetadata { metric: name.to_owned(), kind, help: String::new(), unit: String::new() })
+    })
+}
+
+impl Feed {
+    pub(crate) fn new(name: &str, job: &str, instance: &str) -> Self {
+        Self {
+            source: hash(&[name]),
+            labels: [("job", job.to_owned()), ("instance", instance.to_owned())],
+            layout: None,
+        }
+    }
+
+    pub(crate) fn round(&mut self, page: &Page, time_ms: i64, pool: &Pool) -> Round {
+        self.round_of_some(page, time_ms, pool, |_, _| true)
+    }
+
+    /// Of the series that are wanted by their names and lines, which must be the same ones each time. The page is known to be valid.
+    pub(crate) fn round_of_some(
+        &mut self,
+        page: &Page,
+        time_ms: i64,
+        pool: &Pool,
+        is_wanted: impl Fn(&str, usize) -> bool,
+    ) -> Round {
+        self.layout.take_if(|layout| !layout.fits(page));
+        let layout = self.layout.get_or_insert_with(|| {
+            let (mut kept, mut seen) = (Kept::default(), HashSet::new());
+            for mut one in page.series(Reading::default()).0 {
+                let defaults = self.labels.iter().map(|(name, value)| ((*name).into(), value.into()));
+                let labels = labels_of(&defaults.chain(one.labels()).collect());
+                one.metadata = one.metadata.or_else(|| metadata_of(labels.metric_name()));
+                if is_wanted(labels.metric_name(), one.line) && seen.insert(labels.clone()) {
+                    kept.push(labels, one);
+                }
+            }
+            Layout::new(page, kept, Vec::new(), pool)
+        });
+        layout.round(page, self.source, time_ms)
+    }
+}

@@ -1,0 +1,258 @@
+//! The series of a page: its shape is parsed and checked, and lines that belong together are joined.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use saturn_model::{METRIC_NAME, MetricMetadata, MetricType, append_label_pair, decode_label_pairs};
+use saturn_proto::exposition::{bound_text, is_plain, parse_text};
+use saturn_proto::relabel::LabelMap;
+
+use super::{END, Page, Reading, TIMED};
+
+pub(super) const BLANKS: [char; 2] = [' ', '\t'];
+/// What the series of a family add to its name.
+const SUFFIXES: [&str; 9] =
+    ["", "_total", "_bucket", "_sum", "_count", "_created", "_gsum", "_gcount", "_info"];
+
+/// A series as a page has it.
+#[derive(Clone)]
+pub(crate) struct Exposed {
+    /// Encoded: a map for each would take most of the memory of a large scrape.
+    labels: Box<str>,
+    pub(crate) metadata: Option<Arc<MetricMetadata>>,
+    pub(crate) has_time: bool,
+    /// The place of its value in the page.
+    pub(crate) line: usize,
+    pub(super) more: MoreLines,
+}
+
+impl Exposed {
+    /// Those with an empty value too: they remove labels of the target.
+    pub(crate) fn labels(&self) -> LabelMap<'_> {
+        decode_label_pairs(&self.labels).map(|(name, value)| (name.into(), value.into())).collect()
+    }
+}
+
+fn encoded(labels: &LabelMap<'_>) -> Box<str> {
+    let mut text = String::new();
+    labels.iter().for_each(|(name, value)| append_label_pair(&mut text, name, value));
+    text.as_str().into()
+}
+
+/// Other places in the page that a sample is made of.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct MoreLines {
+    pub(super) start: Option<usize>,
+    /// Of a classic histogram that becomes a native one: upper bounds, and where their counts are.
+    pub(super) buckets: Vec<(f64, usize)>,
+    pub(super) sum: Option<usize>,
+}
+
+pub(super) fn name_len(text: &str) -> usize {
+    const IS_OF_NAMES: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], 0_u8);
+        while byte < 128 {
+            table[byte as usize] = byte.is_ascii_alphanumeric() || byte == b'_' || byte == b':';
+            byte += 1;
+        }
+        table
+    };
+    text.bytes().position(|byte| !IS_OF_NAMES[usize::from(byte)]).unwrap_or(text.len())
+}
+
+/// A name in quotes or without, and what follows it.
+fn parse_name(text: &str, allowed: char) -> Result<(String, &str), &'static str> {
+    if let Some(quoted) = text.strip_prefix('"') {
+        return parse_text(quoted);
+    }
+    let (name, rest) = text.split_at(name_len(text));
+    if is_plain(name, allowed) { Ok((name.to_owned(), rest)) } else { Err("expected a name") }
+}
+
+type NameAndLabels = (Option<String>, Vec<(String, String)>);
+
+pub(super) fn parse_labels(page: &Page, text: &str) -> Result<NameAndLabels, &'static str> {
+    let blanks: &[char] = if page.is_open_metrics { &[] } else { &BLANKS };
+    let (mut metric, mut rest) = if text.starts_with('{') {
+        (None, text)
+    } else {
+        parse_name(text, ':').map(|(name, rest)| (Some(name), rest))?
+    };
+    let mut labels = Vec::new();
+    if rest.is_empty() {
+        return Ok((metric, labels));
+    }
+    rest = rest
+        .trim_start_matches(blanks)
+        .strip_prefix('{')
+        .ok_or("expected a value")?
+        .trim_start_matches(blanks);
+    while rest != "}" {
+        let (name, behind) = parse_name(rest, '_')?;
+        rest = match behind.trim_start_matches(blanks).strip_prefix('=') {
+            Some(value) => {
+                let quoted =
+                    value.trim_start_matches(blanks).strip_prefix('"').ok_or("expected a label value")?;
+                let (value, behind) = parse_text(quoted)?;
+                labels.push((name, value));
+                behind
+            }
+            None if !rest.starts_with('"') => return Err("expected an equals sign"),
+            None if metric.replace(name).is_some() => return Err("metric name already set"),
+            None => behind,
+        };
+        if page.is_open_metrics && !rest.starts_with([',', '}']) {
+            return Err("expected a comma");
+        }
+        rest = rest.trim_start_matches(blanks);
+        rest = rest.strip_prefix(',').unwrap_or(rest).trim_start_matches(blanks);
+    }
+    Ok((metric, labels))
+}
+
+struct Reader<'a> {
+    page: &'a Page,
+    reading: Reading,
+    found: Vec<Exposed>,
+    family: Option<Arc<MetricMetadata>>,
+    /// The series of the family that belong together, by their labels without name and bound.
+    groups: HashMap<Box<str>, Vec<usize>>,
+}
+
+impl Page {
+    /// Its series, up to the first line that is invalid.
+    pub(crate) fn series(&self, reading: Reading) -> (Vec<Exposed>, anyhow::Result<()>) {
+        let mut reader =
+            Reader { page: self, reading, found: Vec::new(), family: None, groups: HashMap::new() };
+        let mut lines = 0..;
+        let outcome =
+            self.shape.split(|byte| *byte == END).filter(|text| !text.is_empty()).try_for_each(|text| {
+                let text = str::from_utf8(text)?;
+                let outcome = match text.strip_prefix('#') {
+                    Some(comment) => reader.metadata(comment),
+                    None => reader.sample(text, lines.next().expect("it has no end")),
+                };
+                outcome.map_err(|problem| anyhow!("{problem} while parsing: {:?}", format!("{text:.200}")))
+            });
+        (reader.found, outcome)
+    }
+}
+
+impl Reader<'_> {
+    fn metadata(&mut self, comment: &str) -> anyhow::Result<()> {
+        let is_open_metrics = self.page.is_open_metrics;
+        let (word, rest) =
+            comment.trim_start_matches(BLANKS).split_at_checked(4).context("expected HELP or TYPE")?;
+        let (metric, text) = parse_name(rest.trim_start_matches(BLANKS), ':').map_err(anyhow::Error::msg)?;
+        let text = text.strip_prefix(BLANKS).unwrap_or(text);
+        if self.family.take_if(|family| family.metric != metric).is_some() {
+            self.groups.clear();
+        }
+        let new = || {
+            MetricMetadata { metric, kind: MetricType::Unknown, help: String::new(), unit: String::new() }
+                .into()
+        };
+        let family = Arc::make_mut(self.family.get_or_insert_with(new));
+        match word {
+            "HELP" => {
+                let quote = if is_open_metrics { "\"" } else { "\\\"" };
+                let parts: Vec<_> =
+                    text.split("\\\\").map(|part| part.replace("\\n", "\n").replace("\\\"", quote)).collect();
+                family.help = parts.join("\\");
+            }
+            "TYPE" => {
+                family.kind = match (text, is_open_metrics) {
+                    ("counter", _) => MetricType::Counter,
+                    ("gauge", _) => MetricType::Gauge,
+                    ("histogram", _) => MetricType::Histogram,
+                    ("summary", _) => MetricType::Summary,
+                    ("gaugehistogram", _) => MetricType::GaugeHistogram,
+                    ("info", true) => MetricType::Info,
+                    ("stateset", true) => MetricType::StateSet,
+                    ("unknown", true) | ("untyped", false) => MetricType::Unknown,
+                    _ => bail!("invalid metric type {text:?}"),
+                }
+            }
+            _ => {
+                let fits =
+                    !is_open_metrics || text.is_empty() || family.metric.ends_with(&format!("_{text}"));
+                ensure!(fits, "unit {text:?} not a suffix of metric {:?}", family.metric);
+                family.unit = text.to_owned();
+            }
+        }
+        Ok(())
+    }
+
+    fn sample(&mut self, text: &str, line: usize) -> anyhow::Result<()> {
+        let timed = text.strip_prefix(char::from(TIMED));
+        let (name, pairs) = parse_labels(self.page, timed.unwrap_or(text)).map_err(anyhow::Error::msg)?;
+        let name = name.context("metric name not set")?;
+        let mut labels = LabelMap::new();
+        for (name, value) in pairs {
+            ensure!(!labels.contains_key(&name[..]), "label {name:?} is repeated");
+            labels.insert(name.into(), value.into());
+        }
+        let suffix = self.family.as_ref().and_then(|family| name.strip_prefix(&family.metric));
+        let suffix = SUFFIXES.into_iter().find(|known| Some(*known) == suffix);
+        let metadata = self.family.clone().filter(|_| suffix.is_some());
+        labels.entry(METRIC_NAME.into()).or_insert(name.into());
+        let bound_name = match metadata.as_ref().map(|family| family.kind) {
+            Some(MetricType::Histogram) => Some("le"),
+            Some(MetricType::Summary) => Some("quantile"),
+            Some(MetricType::Counter) => Some(""),
+            _ => None,
+        };
+        if let Some(text) = bound_name.and_then(|name| labels.get_mut(name))
+            && let Ok(bound) = text.parse()
+        {
+            *text = bound_text(bound).into();
+        }
+        let exposed = Exposed {
+            labels: encoded(&labels),
+            metadata,
+            has_time: timed.is_some(),
+            line,
+            more: MoreLines::default(),
+        };
+        match suffix.zip(bound_name) {
+            Some((suffix, bound_name)) => self.join(exposed, suffix, bound_name),
+            None => self.found.push(exposed),
+        }
+        Ok(())
+    }
+
+    /// Adds a series of a family whose lines have to do with each other. They differ in the label `bound_name`.
+    fn join(&mut self, exposed: Exposed, suffix: &str, bound_name: &str) {
+        let has_start_times = self.page.is_open_metrics && self.reading.takes_start_times;
+        let converts = bound_name == "le" && self.reading.converts_classic;
+        let Some(family) = self.family.as_ref().filter(|_| has_start_times || converts) else {
+            return self.found.push(exposed);
+        };
+        let mut labels = exposed.labels();
+        let bound = labels.remove(bound_name).and_then(|text| text.parse().ok());
+        labels.insert(METRIC_NAME.into(), family.metric.clone().into());
+        let labels = encoded(&labels);
+        let group = self.groups.entry(labels.clone()).or_default();
+        if has_start_times && suffix == "_created" {
+            return group.iter().for_each(|at| self.found[*at].more.start = Some(exposed.line));
+        }
+        if converts && ["_bucket", "_sum", "_count"].contains(&suffix) {
+            if group.is_empty() {
+                group.push(self.found.len());
+                self.found.push(Exposed { labels, ..exposed.clone() });
+            }
+            let whole = &mut self.found[group[0]].more;
+            if suffix == "_sum" {
+                whole.sum = Some(exposed.line);
+            } else {
+                whole.buckets.push((bound.unwrap_or(f64::INFINITY), exposed.line));
+            }
+            if !self.reading.keeps_classic {
+                return;
+            }
+        }
+        group.push(self.found.len());
+        self.found.push(exposed);
+    }
+}

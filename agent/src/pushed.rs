@@ -1,0 +1,160 @@
+//! What applications send to the agent: StatsD here, remote-write and OTLP in `gateway.rs`. Both keep their totals in `totals.rs`.
+
+mod gateway;
+mod totals;
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use saturn_model::{METRIC_NAME, MetricType};
+use saturn_proto::rounds::{self, Round, Series};
+use saturn_proto::senders::{Dialect, Kind, Point, Points, Statsd};
+use tokio::net::{UdpSocket, UnixDatagram};
+use tokio::task::spawn_local;
+
+use crate::clock::{self, Schedule, hash};
+use crate::host::files::{number, words};
+use crate::outlet::{Lane, Outlet};
+use totals::{Totals, room};
+
+const STATSD_BYTES_MAX: usize = 8 << 20;
+const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
+
+struct Pushed {
+    outlet: Rc<Outlet>,
+    statsd: RefCell<Statsd>,
+    totals: RefCell<Totals>,
+}
+
+pub(crate) async fn start(outlet: &Rc<Outlet>) -> anyhow::Result<()> {
+    let (statsd, gateway) = (outlet.config.agent.statsd.as_ref(), &outlet.config.agent.gateway);
+    if statsd.is_none() && gateway.is_none() {
+        return Ok(());
+    }
+    let (lines, totals) =
+        (Statsd::new(Dialect::Statsd, STATSD_BYTES_MAX).into(), Totals::open(outlet).into());
+    let pushed = Rc::new(Pushed { outlet: Rc::clone(outlet), statsd: lines, totals });
+    if let Some(address) = statsd.and_then(|statsd| statsd.listen) {
+        let socket = UdpSocket::bind(address)
+            .await
+            .with_context(|| format!("cannot listen on {address} (agent.statsd.listen)"))?;
+        rustix::net::sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER_BYTES)?;
+        spawn_local(Rc::clone(&pushed).receive(async move |buffer| socket.recv(buffer).await));
+    }
+    if let Some(path) = statsd.and_then(|statsd| statsd.socket.as_ref()) {
+        if path.metadata().is_ok_and(|old| old.file_type().is_socket()) {
+            std::fs::remove_file(path)?;
+        }
+        let socket = UnixDatagram::bind(path)
+            .with_context(|| format!("cannot listen on {} (agent.statsd.socket)", path.display()))?;
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o622))?;
+        spawn_local(Rc::clone(&pushed).receive(async move |buffer| socket.recv(buffer).await));
+    }
+    if let Some(settings) = gateway {
+        gateway::start(&pushed, settings).await?;
+    }
+    spawn_local(pushed.repeat());
+    Ok(())
+}
+
+/// The packets for a port that the kernel had no room for.
+fn dropped_packets(address: SocketAddr) -> Option<f64> {
+    let sockets =
+        std::fs::read_to_string(if address.is_ipv4() { "/proc/net/udp" } else { "/proc/net/udp6" }).ok()?;
+    let port = format!(":{:04X}", address.port());
+    number(
+        sockets
+            .lines()
+            .map(words)
+            .find(|words| words.get(1).is_some_and(|local| local.ends_with(&port)))?
+            .last()?,
+    )
+}
+
+impl Pushed {
+    async fn receive(self: Rc<Self>, next: impl AsyncFn(&mut [u8]) -> std::io::Result<usize>) {
+        let mut buffer = vec![0; 1 << 16];
+        loop {
+            let Ok(len) = next(&mut buffer).await else { continue };
+            let mut points = room();
+            self.statsd.borrow_mut().decode(&buffer[..len], &mut points).expect("the room has no limit");
+            if let Some(text) = points.refusals.texts.first() {
+                self.outlet.health.count("statsd_refused_total", points.refusals.count);
+                self.outlet.health.complain("last refused line of StatsD", text);
+            }
+            self.take(self.of_statsd(&points).collect(), Lane::Live);
+        }
+    }
+
+    /// Samples that have their own times.
+    fn take(&self, points: Vec<(Series, Point)>, lane: Lane) {
+        if !points.is_empty() {
+            self.outlet
+                .take_into(Round { is_regular: false, ..Round::of_points(0, clock::now_ms(), points) }, lane);
+        }
+    }
+
+    /// Counters end in `_total`, and all series name the host: its neighbours get the same lines.
+    fn of_statsd(&self, points: &Points) -> impl Iterator<Item = (Series, Point)> {
+        rounds::series_of(points).map(|(mut series, point)| {
+            let mut labels = series.labels.to_builder();
+            if let Some(counter) = series
+                .metadata
+                .as_mut()
+                .filter(|one| one.kind == MetricType::Counter && !one.metric.ends_with("_total"))
+            {
+                Arc::make_mut(counter).metric.push_str("_total");
+                labels.set(METRIC_NAME, &counter.metric);
+            }
+            for (name, value) in [("job", "statsd"), ("instance", &self.outlet.config.agent.instance)] {
+                labels.set(name, series.labels.get(name).unwrap_or(value));
+            }
+            let start_ms = if point.kind == Kind::Plain {
+                0
+            } else {
+                point.start_ms - clock::ms(self.outlet.config.interval())
+            };
+            (Series { labels: labels.build(), ..series }, Point { start_ms, ..point })
+        })
+    }
+
+    /// Adds the lines of StatsD to the totals. It repeats its series itself until they were silent for five minutes.
+    fn flush(&self) {
+        let mut points = room();
+        self.statsd.borrow_mut().flush(&mut points).expect("the room has no limit");
+        for (series, point) in self.of_statsd(&points) {
+            self.totals.borrow_mut().add(
+                series,
+                point,
+                clock::ms(self.outlet.config.interval()) / 2,
+                &self.outlet,
+            );
+        }
+    }
+
+    async fn repeat(self: Rc<Self>) {
+        let Outlet { config, health, .. } = &*self.outlet;
+        let mut schedule = Schedule::new(config.interval(), hash(&[&config.agent.instance]));
+        loop {
+            let time_ms = schedule.tick().await;
+            self.flush();
+            self.outlet.take(self.totals.borrow_mut().round(time_ms, &self.outlet));
+            if let Some(packets) =
+                config.agent.statsd.as_ref().and_then(|statsd| dropped_packets(statsd.listen?))
+            {
+                health.set("statsd_dropped_total", packets);
+            }
+        }
+    }
+}
+
+impl Drop for Pushed {
+    fn drop(&mut self) {
+        self.flush();
+        self.totals.borrow().save(&self.outlet);
+    }
+}

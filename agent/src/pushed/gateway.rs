@@ -1,0 +1,243 @@
+//! Takes remote-write and OTLP (HTTP and gRPC) from a site, and passes on the heartbeats of its agents.
+//!
+//! It answers when the samples are synced to its spool. While that is nearly full, senders get a 503 and keep their samples.
+
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, StatusCode};
+use http_body_util::BodyExt as _;
+use prost::Message as _;
+use saturn_model::{Memory, TakenMemory};
+use saturn_proto::WireError;
+use saturn_proto::fleet::{HEARTBEAT_PATH, LANE_HEADER};
+use saturn_proto::rounds::series_of;
+use saturn_proto::senders::{
+    DecodeError, Encoding, Exported, Format, GRPC_EXPORT_PATH, Kind, Points, Value, unframe,
+};
+use sha2::{Digest as _, Sha256};
+
+use super::Pushed;
+use super::totals::IDLE_MS_MAX;
+use crate::client::{header, text_or_file};
+use crate::clock;
+use crate::config::agent::Gateway as Settings;
+use crate::outlet::Lane;
+use crate::server::{self, Request, Response, response};
+
+/// Of one request, as it comes and decoded, and of all together.
+const BYTES_MAX: usize = 16 << 20;
+const MEMORY_BYTES_MAX: usize = 64 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+struct Refused(StatusCode, String);
+
+fn unavailable(text: impl Display) -> Refused {
+    Refused(StatusCode::SERVICE_UNAVAILABLE, format!("{text:#}"))
+}
+
+impl<E: Into<DecodeError>> From<E> for Refused {
+    fn from(error: E) -> Self {
+        match error.into() {
+            DecodeError::Wire(error @ WireError::TooLarge { .. }) => {
+                Self(StatusCode::PAYLOAD_TOO_LARGE, error.to_string())
+            }
+            DecodeError::Wire(error) => Self(StatusCode::BAD_REQUEST, error.to_string()),
+            DecodeError::OutOfMemory(_) => unavailable("the gateway has too many requests at once"),
+        }
+    }
+}
+
+impl Refused {
+    fn plain(self) -> Response {
+        let mut answer = response(self.0, "text/plain", self.1 + "\n");
+        if self.0.is_server_error() {
+            answer.headers_mut().insert("retry-after", fastrand::u16(2..10).into());
+        }
+        answer
+    }
+
+    fn grpc(self) -> Response {
+        const INVALID_ARGUMENT: u16 = 3;
+        const PERMISSION_DENIED: u16 = 7;
+        const UNAVAILABLE: u16 = 14;
+        let code = match self.0.as_u16() {
+            503 => UNAVAILABLE,
+            401 | 403 => PERMISSION_DENIED,
+            _ => INVALID_ARGUMENT,
+        };
+        let mut answer = response(StatusCode::OK, "application/grpc", "");
+        answer.headers_mut().insert("grpc-status", code.into());
+        answer
+            .headers_mut()
+            .insert("grpc-message", self.1.try_into().unwrap_or(HeaderValue::from_static("")));
+        answer
+    }
+}
+
+struct Gateway {
+    pushed: Rc<Pushed>,
+    token_file: Option<PathBuf>,
+    memory: Memory,
+}
+
+pub(super) async fn start(pushed: &Rc<Pushed>, settings: &Settings) -> anyhow::Result<()> {
+    let (token_file, memory) = (settings.bearer_token_file.clone(), Memory::new(MEMORY_BYTES_MAX));
+    let gateway = Gateway { pushed: Rc::clone(pushed), token_file, memory };
+    let answer = async move |request: Request| {
+        let refuse = if request.uri().path() == GRPC_EXPORT_PATH { Refused::grpc } else { Refused::plain };
+        gateway.answer(request).await.unwrap_or_else(refuse)
+    };
+    server::start(settings.listen, "agent.gateway.listen", answer).await
+}
+
+async fn read(mut body: hyper::body::Incoming, memory: &TakenMemory) -> Result<Bytes, Refused> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let data = frame.map_err(unavailable)?.into_data().unwrap_or_default();
+        memory.grow(data.len())?;
+        bytes.extend_from_slice(&data);
+        if bytes.len() > BYTES_MAX {
+            return Err(WireError::TooLarge { what: "body", bytes: bytes.len(), bytes_max: BYTES_MAX }.into());
+        }
+    }
+    Ok(bytes.into())
+}
+
+fn exported(points: &Points) -> Exported {
+    Exported::new(points.refusals.count, &points.refusals.texts)
+}
+
+fn written(points: &Points) -> Response {
+    let status = if points.refusals.count == 0 { StatusCode::NO_CONTENT } else { StatusCode::BAD_REQUEST };
+    let mut answer = response(status, "text/plain", points.refusals.texts.join("\n"));
+    let values = || points.iter().filter_map(|(_, point)| point.value.as_ref());
+    let floats = values().filter(|value| matches!(value, Value::Float(_))).count();
+    let counts =
+        [floats, values().count() - floats, points.iter().map(|(_, point)| point.exemplars.len()).sum()];
+    for (name, count) in saturn_proto::remote_write2::WRITTEN_HEADERS.into_iter().zip(counts) {
+        answer.headers_mut().insert(name, count.into());
+    }
+    answer
+}
+
+impl Gateway {
+    fn admit(&self, headers: &HeaderMap) -> Result<(), Refused> {
+        let token = text_or_file(&None, &self.token_file)
+            .map_err(|_| unavailable("the gateway cannot read its bearer_token_file"))?;
+        if token.is_some_and(|token| {
+            Sha256::digest(format!("Bearer {token}")) != Sha256::digest(header(headers, "authorization"))
+        }) {
+            return Err(Refused(StatusCode::UNAUTHORIZED, "the gateway needs its bearer token".into()));
+        }
+        let tenant = header(headers, "x-scope-orgid");
+        if !tenant.is_empty() && self.pushed.outlet.config.agent.tenant.as_deref() != Some(tenant) {
+            return Err(Refused(
+                StatusCode::FORBIDDEN,
+                format!("the gateway sends only as its own agent.tenant, which is not {tenant:?}"),
+            ));
+        }
+        Ok(())
+    }
+
+    async fn answer(&self, request: Request) -> Result<Response, Refused> {
+        self.admit(request.headers())?;
+        let ((parts, body), memory) = (request.into_parts(), self.memory.take_nothing());
+        let body = tokio::time::timeout(BODY_TIMEOUT, read(body, &memory)).await.map_err(unavailable)??;
+        let encoding = |key: &str, default: &str| {
+            let name = Some(header(&parts.headers, key)).filter(|name| !name.is_empty()).unwrap_or(default);
+            Encoding::named(name).ok_or_else(|| {
+                Refused(
+                    StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                    format!("content encoding {name:?} is not supported"),
+                )
+            })
+        };
+        let content_type = header(&parts.headers, "content-type");
+        let lane = if header(&parts.headers, LANE_HEADER) == "replay" { Lane::Replay } else { Lane::Live };
+        Ok(match parts.uri.path() {
+            "/api/v1/write" | "/api/v1/push" => {
+                let format = if content_type.contains("write.v2.") {
+                    Format::RemoteWrite2
+                } else {
+                    Format::RemoteWrite
+                };
+                written(&self.store(format, (body, encoding("content-encoding", "snappy")?), lane).await?)
+            }
+            "/v1/metrics" if content_type.starts_with("application/json") => {
+                let points =
+                    self.store(Format::OtlpJson, (body, encoding("content-encoding", "")?), lane).await?;
+                response(StatusCode::OK, "application/json", exported(&points).to_json().to_string())
+            }
+            "/v1/metrics" => {
+                let points =
+                    self.store(Format::Otlp, (body, encoding("content-encoding", "")?), lane).await?;
+                response(StatusCode::OK, "application/x-protobuf", exported(&points).encode_to_vec())
+            }
+            GRPC_EXPORT_PATH => {
+                let points =
+                    self.store(Format::Otlp, unframe(&body, encoding("grpc-encoding", "")?)?, lane).await?;
+                let mut trailers = HeaderMap::new();
+                trailers.insert("grpc-status", 0.into());
+                response(StatusCode::OK, "application/grpc", exported(&points).framed())
+                    .map(|body| body.with_trailers(async { Some(Ok(trailers)) }).boxed())
+            }
+            HEARTBEAT_PATH => {
+                let cluster = self
+                    .pushed
+                    .outlet
+                    .cluster()
+                    .ok_or_else(|| unavailable("the gateway has no agent.endpoints"))?;
+                response(
+                    StatusCode::OK,
+                    "application/json",
+                    cluster.ask(HEARTBEAT_PATH, &body).await.map_err(unavailable)?.to_string(),
+                )
+            }
+            _ => {
+                return Err(Refused(
+                    StatusCode::NOT_FOUND,
+                    "the gateway takes /api/v1/write and /v1/metrics".into(),
+                ));
+            }
+        })
+    }
+
+    async fn store(
+        &self,
+        format: Format,
+        (body, encoding): (Bytes, Encoding),
+        lane: Lane,
+    ) -> Result<Points, Refused> {
+        let outlet = &self.pushed.outlet;
+        let spools = || outlet.receivers.iter().map(|receiver| receiver.lanes.spool.borrow());
+        let check_disk = || {
+            spools()
+                .all(|spool| spool.is_on_disk())
+                .then_some(())
+                .ok_or_else(|| unavailable("the gateway cannot write to its spool"))
+        };
+        check_disk()?;
+        if spools().any(|spool| spool.is_nearly_full()) {
+            return Err(unavailable("the spool of the gateway is full (agent.spool.max_bytes)"));
+        }
+        let mut points =
+            Points::new(Arc::default(), clock::now_ms(), (BYTES_MAX, self.memory.take_nothing()));
+        format.decode(&encoding.unpack(&body, BYTES_MAX, &self.memory.take_nothing())?, &mut points)?;
+        let (deltas, others): (Vec<_>, _) =
+            series_of(&points).partition(|(_, point)| matches!(point.kind, Kind::Delta(_)));
+        deltas.into_iter().for_each(|(series, point)| {
+            self.pushed.totals.borrow_mut().add(series, point, IDLE_MS_MAX, outlet)
+        });
+        self.pushed.take(others, lane);
+        check_disk()?;
+        let syncs: Vec<_> = spools().map(|spool| spool.syncing()).collect();
+        let synced = tokio::task::spawn_blocking(move || syncs.into_iter().try_for_each(|sync| sync())).await;
+        synced.map_err(unavailable)?.map_err(unavailable)?;
+        Ok(points)
+    }
+}

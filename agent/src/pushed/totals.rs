@@ -1,0 +1,126 @@
+//! The series of StatsD and of OTLP's deltas, as of now. Deltas become totals here, where one process sees all of a series.
+//!
+//! Each round is saved before it is sent, so a restart goes on from a value that is not lower than any that the store has.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use saturn_model::{Buckets, CountKind, Histogram, Labels, Memory};
+use saturn_proto::rounds::{self, Round, Series};
+use saturn_proto::senders::{Kind, Point, Points, Value};
+
+use crate::clock::{hash, now_ms};
+use crate::outlet::Outlet;
+use crate::saved;
+
+const SERIES_MAX: usize = 20_000;
+/// A series ends when it was silent for so long.
+pub(super) const IDLE_MS_MAX: i64 = 5 * 60_000;
+
+struct Total {
+    series: Series,
+    /// With the time of its last delta.
+    point: Point,
+    until_ms: i64,
+}
+
+pub(super) struct Totals {
+    path: PathBuf,
+    totals: BTreeMap<Labels, Total>,
+}
+
+/// Room for what the agent has made or limited itself.
+pub(super) fn room() -> Points {
+    Points::new(Arc::default(), now_ms(), (usize::MAX, Memory::unlimited().take_nothing()))
+}
+
+/// `None` if they do not fit together.
+fn sum(a: &Value, b: &Value) -> Option<Value> {
+    let (mut a, mut b) = match (a, b) {
+        (Value::Float(a), Value::Float(b)) => return Some(Value::Float(a + b)),
+        (Value::Histogram(a), Value::Histogram(b)) => (Histogram::clone(a), Histogram::clone(b)),
+        _ => return None,
+    };
+    a.lower_schema_to(b.schema);
+    b.lower_schema_to(a.schema);
+    if (a.schema, a.zero_threshold, &a.custom_values) != (b.schema, b.zero_threshold, &b.custom_values) {
+        return None;
+    }
+    for (ours, theirs) in [(&mut a.positive, &b.positive), (&mut a.negative, &b.negative)] {
+        let mut counts: BTreeMap<_, _> = ours.iter().collect();
+        theirs.iter().for_each(|(index, count)| *counts.entry(index).or_default() += count);
+        *ours = Buckets::from_indexed(counts);
+    }
+    let all = Histogram {
+        count: a.count + b.count,
+        sum: a.sum + b.sum,
+        zero_count: a.zero_count + b.zero_count,
+        ..a
+    };
+    Some(Value::Histogram(Arc::new(all.admit(CountKind::Float).ok()?)))
+}
+
+impl Totals {
+    pub(super) fn open(outlet: &Outlet) -> Self {
+        let (mut this, mut points) =
+            (Self { path: outlet.config.agent.spool.path.join("totals"), totals: BTreeMap::new() }, room());
+        // Without them counters begin anew, and their start times say so.
+        let _ = rounds::read_rows(&saved::read(&this.path).unwrap_or_default(), &(), &mut points);
+        rounds::series_of(&points).for_each(|(series, point)| this.add(series, point, IDLE_MS_MAX, outlet));
+        this
+    }
+
+    /// Adds a delta, or sets any other value. The series then goes on for so long.
+    pub(super) fn add(&mut self, series: Series, mut point: Point, life_ms: i64, outlet: &Outlet) {
+        let Some(value) = point.value.as_ref().filter(|value| value.sum().is_finite()) else { return };
+        match self.totals.get(&series.labels).map(|total| &total.point) {
+            None if self.totals.len() >= SERIES_MAX => {
+                outlet.health.count("statsd_overflow_total", 1);
+                let name = series.labels.metric_name();
+                return outlet.health.complain(
+                    "pushed series",
+                    format!("there are {SERIES_MAX}, so new ones such as {name} are refused"),
+                );
+            }
+            Some(total) if matches!(point.kind, Kind::Delta(_)) => {
+                // Its sender has tried again.
+                if total.time_ms == point.time_ms {
+                    return;
+                }
+                if let Some(sum) = total.value.as_ref().and_then(|total| sum(total, value)) {
+                    (point.value, point.start_ms) = (Some(sum), total.start_ms);
+                }
+            }
+            _ => {}
+        }
+        self.totals.insert(series.labels.clone(), Total { series, point, until_ms: now_ms() + life_ms });
+    }
+
+    pub(super) fn save(&self, outlet: &Outlet) {
+        let round = Round::of_points(
+            0,
+            now_ms(),
+            self.totals.values().map(|total| (total.series.clone(), total.point.clone())),
+        );
+        outlet.health.note(
+            "state of pushed series",
+            saved::write(&self.path, &rounds::rows(&[Round { is_described: true, ..round }], |_| true)),
+        );
+    }
+
+    pub(super) fn round(&mut self, time_ms: i64, outlet: &Outlet) -> Round {
+        self.totals.retain(|_, total| total.until_ms > time_ms);
+        if self.totals.len() < SERIES_MAX {
+            outlet.health.forget("pushed series");
+        }
+        self.save(outlet);
+        let points = self.totals.values_mut().map(|Total { series, point, .. }| {
+            (
+                series.clone(),
+                Point { time_ms, exemplars: std::mem::take(&mut point.exemplars), ..point.clone() },
+            )
+        });
+        Round::of_points(hash(&["totals"]), time_ms, points)
+    }
+}

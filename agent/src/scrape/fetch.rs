@@ -1,0 +1,98 @@
+//! The request of a scrape, and its body.
+
+use std::io::Read as _;
+use std::sync::LazyLock;
+
+use anyhow::{Context as _, anyhow};
+use saturn_model::Memory;
+use saturn_proto::senders::Syntax;
+
+use super::target::Target;
+use crate::client::{self, Client};
+use crate::config::job::{Job, Names, Protocol};
+use crate::page::syntax_of;
+
+/// For the bodies of all scrapes while they arrive. Only one at a time is unpacked.
+static ARRIVING: LazyLock<Memory> = LazyLock::new(|| Memory::new(2 * client::BODY_BYTES_MAX));
+/// The text of that error.
+pub(super) const TOO_LARGE: &str = "body size limit exceeded";
+
+/// The header `Accept`, as Prometheus writes it.
+pub(super) fn accept(job: &Job) -> String {
+    const ALL: [Protocol; 5] = [
+        Protocol::Protobuf,
+        Protocol::OpenMetrics1,
+        Protocol::OpenMetrics0,
+        Protocol::Text1,
+        Protocol::Text0,
+    ];
+    let protocols = job
+        .scrape_protocols
+        .as_deref()
+        .unwrap_or(if job.scrape_native_histograms == Some(true) { &ALL } else { &ALL[1..] });
+    let escaping =
+        if job.metric_name_validation_scheme == Some(Names::Legacy) { "underscores" } else { "allow-utf-8" };
+    let escaping = job.metric_name_escaping_scheme.as_deref().unwrap_or(escaping);
+    let types = protocols.iter().map(|protocol| match protocol {
+        Protocol::Protobuf => {
+            "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited"
+                .into()
+        }
+        Protocol::OpenMetrics1 => format!("application/openmetrics-text;version=1.0.0;escaping={escaping}"),
+        Protocol::OpenMetrics0 => "application/openmetrics-text;version=0.0.1".into(),
+        Protocol::Text1 => format!("text/plain;version=1.0.0;escaping={escaping}"),
+        Protocol::Text0 => "text/plain;version=0.0.4".into(),
+    });
+    let weighted =
+        types.chain(["*/*".into()]).zip((1..=6).rev()).map(|(name, weight)| format!("{name};q=0.{weight}"));
+    weighted.collect::<Vec<_>>().join(",")
+}
+
+pub(super) async fn fetch(
+    client: &Client,
+    accept: &str,
+    job: &Job,
+    target: &Target,
+) -> anyhow::Result<(Vec<u8>, Syntax)> {
+    let bytes_max =
+        job.body_size_limit.map(|size| size.0).filter(|bytes| *bytes > 0).unwrap_or(client::BODY_BYTES_MAX);
+    let request = client
+        .get(&target.address)
+        .await?
+        .timeout(target.timeout.0)
+        .header("accept", accept)
+        .header("accept-encoding", if job.enable_compression == Some(false) { "identity" } else { "gzip" })
+        .header("x-prometheus-scrape-timeout-seconds", target.timeout.0.as_secs_f64().to_string());
+    let mut response = client::send(request).await?;
+    let (mut body, memory) = (Vec::new(), ARRIVING.take_nothing());
+    while body.len() < bytes_max
+        && let Some(chunk) = response.chunk().await.map_err(client::cause)?
+    {
+        memory.grow(chunk.len()).ok().context("too many large answers arrive at the same time")?;
+        body.extend_from_slice(&chunk);
+    }
+    if body.len() < bytes_max && client::header(response.headers(), "content-encoding") == "gzip" {
+        // Its last bytes say how large it is.
+        let claimed = body.last_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
+        let packed = std::mem::replace(&mut body, vec![0; claimed.min(bytes_max)]);
+        let mut unpacked = flate2::bufread::MultiGzDecoder::new(&packed[..]).take(bytes_max as u64);
+        unpacked
+            .read_exact(&mut body)
+            .and_then(|()| unpacked.read_to_end(&mut body))
+            .context("invalid gzip")?;
+    }
+    if body.len() >= bytes_max {
+        return Err(anyhow!(TOO_LARGE));
+    }
+    let fallback = job.fallback_scrape_protocol.map(|protocol| match protocol {
+        Protocol::Protobuf => Syntax::Protobuf,
+        Protocol::OpenMetrics1 | Protocol::OpenMetrics0 => Syntax::OpenMetrics,
+        Protocol::Text1 | Protocol::Text0 => Syntax::Classic,
+    });
+    let syntax = if body.is_empty() {
+        Syntax::Classic
+    } else {
+        syntax_of(client::header(response.headers(), "content-type"), fallback)?
+    };
+    Ok((body, syntax))
+}

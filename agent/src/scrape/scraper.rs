@@ -1,0 +1,326 @@
+//! Makes the round of one scrape: the target's labels, relabelling, limits and the report. No IO.
+//!
+//! All but the values is worked out only when the shape of the page changes.
+
+use std::collections::HashSet;
+use std::hash::BuildHasher as _;
+use std::sync::Arc;
+
+use anyhow::{Context as _, anyhow, ensure};
+use foldhash::quality::FixedState;
+use saturn_model::{Histogram, Labels, METRIC_NAME};
+use saturn_proto::exposition::is_plain;
+use saturn_proto::relabel::{LabelMap, relabel};
+use saturn_proto::rounds::{ABSENT, Round, Series};
+use saturn_proto::senders::Syntax;
+
+use super::fetch::TOO_LARGE;
+use super::target::Target;
+use crate::config::job::{Job, Names};
+use crate::page::layout::{Kept, Layout, Pool, labels_of};
+use crate::page::series::Exposed;
+use crate::page::{Page, Reading};
+
+const REPORT: [&str; 8] = [
+    "up",
+    "scrape_duration_seconds",
+    "scrape_samples_scraped",
+    "scrape_samples_post_metric_relabeling",
+    "scrape_series_added",
+    "scrape_timeout_seconds",
+    "scrape_sample_limit",
+    "scrape_body_size_bytes",
+];
+/// The others need `extra_scrape_metrics`.
+const USUAL_REPORT: usize = 5;
+const AHEAD_MS_MAX: i64 = 600_000;
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counts {
+    scraped: usize,
+    relabelled: usize,
+    added: usize,
+}
+
+/// How far a scrape came.
+#[derive(Default)]
+struct Progress {
+    counts: Counts,
+    kept: Kept,
+    /// Series of the last good scrape that this one has shown before it failed. As in Prometheus, they get no stale marker yet.
+    still_there: Vec<Series>,
+}
+
+/// See the module's description.
+pub(super) struct Scraper<'a> {
+    pub(super) job: &'a Job,
+    pub(super) target: &'a Target,
+    pub(super) source: u64,
+    pub(super) pool: &'a Pool,
+    pub(super) series_max: usize,
+    /// Of the last scrape that succeeded.
+    pub(super) known: Option<(Layout, Counts)>,
+}
+
+/// 0 means none.
+fn limit(configured: Option<usize>) -> usize {
+    configured.filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+}
+
+impl Scraper<'_> {
+    /// The round, and why the target is down if it is.
+    pub(super) fn round(
+        &mut self,
+        fetched: anyhow::Result<(Vec<u8>, Syntax)>,
+        time_ms: i64,
+        seconds: f64,
+    ) -> (Round, anyhow::Result<()>) {
+        let size = fetched.as_ref().map_or_else(
+            |error| if error.to_string() == TOO_LARGE { -1.0 } else { 0.0 },
+            |(body, _)| body.len() as f64,
+        );
+        let mut progress = Progress::default();
+        let (mut round, outcome) =
+            match fetched.and_then(|(body, syntax)| self.samples(&body, syntax, time_ms, &mut progress)) {
+                Ok(round) => (round, Ok(())),
+                Err(error) => {
+                    let values = vec![ABSENT; progress.still_there.len()];
+                    (
+                        Round::new(
+                            self.source,
+                            self.pool.dictionary([progress.still_there, self.report()].concat()),
+                            time_ms,
+                            values,
+                        ),
+                        Err(error),
+                    )
+                }
+            };
+        let (Counts { scraped, relabelled, added }, timeout) =
+            (progress.counts, self.target.timeout.0.as_secs_f64());
+        let sample_limit = self.job.sample_limit.unwrap_or_default() as f64;
+        let report = [
+            outcome.is_ok().into(),
+            seconds,
+            scraped as f64,
+            relabelled as f64,
+            added as f64,
+            timeout,
+            sample_limit,
+            size,
+        ];
+        round.values.extend(&report[..self.report_len()]);
+        (round, outcome)
+    }
+
+    fn report_len(&self) -> usize {
+        if self.job.extra_scrape_metrics == Some(true) { REPORT.len() } else { USUAL_REPORT }
+    }
+
+    fn report(&self) -> Vec<Series> {
+        let mut labels = self.target.labels.to_builder();
+        REPORT[..self.report_len()]
+            .iter()
+            .map(|name| Series::new(labels.set(METRIC_NAME, name).build()))
+            .collect()
+    }
+
+    fn samples(
+        &mut self,
+        body: &[u8],
+        syntax: Syntax,
+        time_ms: i64,
+        progress: &mut Progress,
+    ) -> anyhow::Result<Round> {
+        let (job, mut page) = (self.job, Page::default());
+        let reading = Reading {
+            takes_native: job.scrape_native_histograms == Some(true),
+            keeps_classic: job.always_scrape_classic_histograms == Some(true),
+            converts_classic: job.convert_classic_histograms_to_nhcb == Some(true),
+            takes_start_times: true,
+            series_max: Some(self.series_max),
+        };
+        let read = page.read(body, syntax, reading);
+        ensure!(
+            page.has_room(reading),
+            "the target has over {} series: raise agent.series_limit",
+            self.series_max
+        );
+        for (line, detail) in &mut page.details {
+            detail.time_ms.take_if(|_| job.honor_timestamps == Some(false));
+            if detail.time_ms > Some(time_ms + AHEAD_MS_MAX) {
+                page.values[*line] = ABSENT;
+            }
+        }
+        let (layout, _) = match &mut self.known {
+            Some(known) if read.is_ok() && known.0.fits(&page) => {
+                progress.counts = Counts { added: 0, ..known.1 };
+                known
+            }
+            _ => {
+                let (series, parsed) = page.series(reading);
+                self.choose(&page, series, progress).and(parsed).and(read)?;
+                let layout = Layout::new(&page, std::mem::take(&mut progress.kept), self.report(), self.pool);
+                self.known.insert((layout, progress.counts))
+            }
+        };
+        let mut round = layout.round(&page, self.source, time_ms);
+        let mut histograms = round.details.iter_mut().filter_map(|(_, detail)| detail.histogram.as_mut());
+        histograms.try_for_each(|histogram| fit(job, Arc::make_mut(histogram)))?;
+        Ok(round)
+    }
+
+    /// Relabels and checks the series of a page. Of two with the same labels the first counts.
+    fn choose(
+        &self,
+        page: &Page,
+        series: Vec<Exposed>,
+        Progress { counts, kept, still_there }: &mut Progress,
+    ) -> anyhow::Result<()> {
+        let (job, samples_max) = (self.job, limit(self.job.sample_limit));
+        let before: HashSet<Labels> = self
+            .known
+            .iter()
+            .flat_map(|(layout, _)| layout.dictionary.iter())
+            .map(|series| series.labels)
+            .collect();
+        let (mut exposed, mut taken) =
+            (HashSet::new(), self.report().into_iter().map(|series| series.labels).collect::<HashSet<_>>());
+        for mut one in series {
+            counts.scraped += 1;
+            let is_repeated = !exposed.insert(FixedState::default().hash_one(one.labels()));
+            let Some(labels) = self.final_labels(one.labels())? else { continue };
+            counts.relabelled += 1;
+            if counts.relabelled > samples_max {
+                continue;
+            }
+            let has_time = one.has_time && job.honor_timestamps != Some(false);
+            let is_tracked = !has_time || job.track_timestamps_staleness;
+            if before.contains(&labels) {
+                still_there.push(Series { is_tracked, ..Series::new(labels.clone()) });
+            } else if !is_repeated && page.values[one.line].to_bits() != ABSENT.to_bits() {
+                counts.added += 1;
+            }
+            if taken.insert(labels.clone()) || has_time {
+                one.has_time = !is_tracked;
+                kept.push(labels, one);
+            }
+        }
+        ensure!(counts.relabelled <= samples_max, "sample limit exceeded");
+        Ok(())
+    }
+
+    /// With those of the target, relabelled and checked. `None`: a rule drops the series.
+    fn final_labels<'a>(&'a self, mut labels: LabelMap<'a>) -> anyhow::Result<Option<Labels>> {
+        let mut displaced = Vec::new();
+        for (name, value) in self.target.labels.iter() {
+            if !self.job.honor_labels || !labels.contains_key(name) {
+                displaced.extend(labels.insert(name.into(), value.into()).map(|own| (name.to_owned(), own)));
+            }
+        }
+        labels.retain(|_, value| !value.is_empty());
+        displaced.sort_by_key(|(name, _)| name.len());
+        for (mut name, value) in displaced.into_iter().filter(|(_, value)| !value.is_empty()) {
+            while labels.contains_key(&name[..]) {
+                name.insert_str(0, "exported_");
+            }
+            labels.insert(name.into(), value);
+        }
+        if !relabel(&self.job.metric_relabel_configs, &mut labels) {
+            return Ok(None);
+        }
+        check(self.job, &labels).map(|()| Some(labels_of(&labels)))
+    }
+}
+
+/// The texts are those of Prometheus, which people search for.
+fn check(job: &Job, labels: &LabelMap<'_>) -> anyhow::Result<()> {
+    let metric = labels.get(METRIC_NAME).context("missing metric name (__name__ label)")?;
+    let is_legacy = || is_plain(metric, ':') && labels.keys().all(|name| is_plain(name, '_'));
+    if labels.contains_key("") || job.metric_name_validation_scheme == Some(Names::Legacy) && !is_legacy() {
+        let pairs: Vec<_> = labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
+        return Err(anyhow!("invalid metric name or label names: {{{}}}", pairs.join(", ")));
+    }
+    let (count, max) = (labels.len(), limit(job.label_limit));
+    ensure!(count <= max, "label_limit exceeded (metric: {metric}, number of labels: {count}, limit: {max})");
+    for (name, value) in labels {
+        let (len, max) = (name.len(), limit(job.label_name_length_limit));
+        ensure!(
+            len <= max,
+            "label_name_length_limit exceeded (metric: {metric}, label name: {name:.50}, length: {len}, limit: {max})"
+        );
+        let (len, max) = (value.len(), limit(job.label_value_length_limit));
+        ensure!(
+            len <= max,
+            "label_value_length_limit exceeded (metric: {metric}, label name: {name:.50}, value: \"{value:.50}\", length: {len}, limit: {max})"
+        );
+    }
+    Ok(())
+}
+
+/// Lowers the resolution of a native histogram as far as the job asks for.
+fn fit(job: &Job, histogram: &mut Histogram) -> anyhow::Result<()> {
+    if job.native_histogram_min_bucket_factor > 1.0 {
+        histogram.lower_schema_to((-job.native_histogram_min_bucket_factor.log2().log2()).floor() as i32);
+    }
+    while histogram.positive.counts().len() + histogram.negative.counts().len()
+        > limit(Some(job.native_histogram_bucket_limit))
+    {
+        let before = histogram.schema;
+        histogram.lower_schema_to(before - 1);
+        ensure!(histogram.schema < before, "histogram bucket limit exceeded");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_model::Buckets;
+
+    use super::*;
+
+    #[test]
+    fn a_scrape_over_a_limit_has_only_its_report() {
+        let job = Job { sample_limit: Some(2), ..Job::default() };
+        let target = Target::new(&job, &Labels::from_pairs([("__address__", "a:1")]).expect("valid"))
+            .expect("valid")
+            .expect("kept");
+        let mut scraper = Scraper {
+            job: &job,
+            target: &target,
+            source: 1,
+            pool: &Pool::default(),
+            series_max: 3,
+            known: None,
+        };
+        for (series, samples, error) in
+            [(2, 2, ""), (3, 0, "sample limit exceeded"), (9, 0, "agent.series_limit"), (2, 2, "")]
+        {
+            let body: String = (0..series).map(|number| format!("m{number} 1\n")).collect();
+            let (round, outcome) = scraper.round(Ok((body.into(), Syntax::Classic)), 0, 0.0);
+            assert_eq!(round.samples(), samples + USUAL_REPORT);
+            assert!(outcome.map_or_else(|found| found.to_string().ends_with(error), |()| error.is_empty()));
+        }
+    }
+
+    #[test]
+    fn histograms_lose_resolution_until_they_fit() {
+        let schema = |native_histogram_bucket_limit, native_histogram_min_bucket_factor| {
+            let mut histogram = Histogram {
+                schema: 5,
+                positive: Buckets::from_indexed((0..=8).map(|index| (index, 1.0))),
+                ..Histogram::default()
+            };
+            fit(
+                &Job { native_histogram_bucket_limit, native_histogram_min_bucket_factor, ..Job::default() },
+                &mut histogram,
+            )
+            .ok()
+            .map(|()| histogram.schema)
+        };
+        assert_eq!(
+            [schema(0, 0.0), schema(3, 0.0), schema(0, 1.1), schema(1, 0.0)],
+            [Some(5), Some(3), Some(2), None]
+        );
+    }
+}

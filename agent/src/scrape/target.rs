@@ -1,0 +1,88 @@
+//! What becomes of a discovered target: the job's defaults, relabelling, and its address.
+
+use anyhow::{Context as _, ensure};
+use saturn_model::Labels;
+use saturn_proto::relabel::{LabelMap, relabel};
+
+use crate::config::job::Job;
+use crate::config::units::{Address, Time};
+use crate::discovery::ADDRESS;
+use crate::page::layout::labels_of;
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Target {
+    pub(crate) labels: Labels,
+    pub(crate) address: Address,
+    pub(super) socket: Option<String>,
+    pub(super) interval: Time,
+    pub(super) timeout: Time,
+}
+
+/// What the first relabel rule sees.
+pub(crate) fn with_defaults<'a>(job: &'a Job, discovered: &'a Labels) -> LabelMap<'a> {
+    let mut labels = LabelMap::from([
+        ("job".into(), job.job_name.as_str().into()),
+        ("__scheme__".into(), job.scheme.as_deref().unwrap_or("http").into()),
+        ("__metrics_path__".into(), job.metrics_path.as_deref().unwrap_or("/metrics").into()),
+        ("__scrape_interval__".into(), job.interval().to_string().into()),
+        ("__scrape_timeout__".into(), job.timeout().to_string().into()),
+    ]);
+    labels.extend(
+        job.params
+            .iter()
+            .filter_map(|(name, values)| Some((format!("__param_{name}").into(), values.first()?.into()))),
+    );
+    labels.extend(discovered.iter().map(|(name, value)| (name.into(), value.into())));
+    labels
+}
+
+impl Target {
+    /// `None`: a rule drops it.
+    pub(crate) fn new(job: &Job, discovered: &Labels) -> anyhow::Result<Option<Self>> {
+        let mut labels = with_defaults(job, discovered);
+        if !relabel(&job.relabel_configs, &mut labels) {
+            return Ok(None);
+        }
+        let get = |name: &str| {
+            labels.get(name).map(ToString::to_string).with_context(|| format!("a target has no label {name}"))
+        };
+        let (host, socket) = (get(ADDRESS)?, get("__unix_socket__").ok());
+        ensure!(
+            !host.contains(['/', '@']),
+            "a target is not a valid hostname: write HOST:PORT, and use scheme and metrics_path for the rest"
+        );
+        ensure!(
+            socket.is_none() || job.remote.as_ref().is_none_or(|remote| remote.may_open_sockets),
+            "a remote job may use __unix_socket__ only if agent.remote.allow has paths"
+        );
+        let (interval, timeout) =
+            (Time::try_from(get("__scrape_interval__")?)?, Time::try_from(get("__scrape_timeout__")?)?);
+        ensure!(
+            timeout <= interval,
+            "target {host}: scrape timeout {timeout} is greater than scrape interval {interval}"
+        );
+        let mut address = Address::try_from(format!("{}://{host}", get("__scheme__")?))
+            .with_context(|| format!("target {host}"))?;
+        address.0.set_path(&get("__metrics_path__").unwrap_or_default());
+        let mut parameters = job.params.clone();
+        for (name, value) in
+            labels.iter().filter_map(|(name, value)| Some((name.strip_prefix("__param_")?, value)))
+        {
+            let values = parameters.entry(name.to_owned()).or_default();
+            values.splice(..values.len().min(1), [value.to_string()]);
+        }
+        for (name, values) in &parameters {
+            address.0.query_pairs_mut().extend_pairs(values.iter().map(|value| (name, value)));
+        }
+        labels.retain(|name, _| !name.starts_with("__"));
+        let remote = job
+            .remote
+            .as_ref()
+            .filter(|_| matches!(address.0.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")));
+        let instance = remote
+            .zip(address.0.port_or_known_default())
+            .map_or(host, |(remote, port)| format!("{}:{port}", remote.host));
+        labels.entry("instance".into()).or_insert(instance.into());
+        Ok(Some(Self { labels: labels_of(&labels), address, socket, interval, timeout }))
+    }
+}

@@ -1,0 +1,191 @@
+//! Programs on a schedule: the scripts of `agent.exec`, and `systemctl` for failed units.
+//!
+//! There is no shell. Each run has a process group of its own, which is killed at its end.
+
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use rustix::process::{Pid, Resource, Rlimit, Signal};
+use saturn_model::{METRIC_NAME, Memory, decode_label_pairs};
+use saturn_proto::senders::{Format, Points, Syntax, Value};
+use tokio::io::AsyncReadExt as _;
+use tokio::process::Command;
+
+use crate::clock::{Schedule, hash};
+use crate::config::agent::{Profile, Script, ScriptFormat};
+use crate::config::ensure_trusted;
+use crate::outlet::Outlet;
+use crate::page::feed::Feed;
+use crate::page::{Page, Reading};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const OUTPUT_BYTES_MAX: usize = 1 << 20;
+const MEMORY_BYTES_MAX: Option<u64> = Some(256 << 20);
+const NICE: i32 = 10;
+
+pub(crate) fn start(outlet: &Rc<Outlet>) {
+    for at in 0..outlet.config.agent.exec.len() {
+        outlet.spawn(async move |outlet| repeat(&outlet, &outlet.config.agent.exec[at]).await);
+    }
+    if outlet.config.agent.host.profile != Profile::Off && Path::new("/run/systemd/system").exists() {
+        outlet.spawn(failed_units);
+    }
+}
+
+struct Group(Pid);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        let _ = rustix::process::kill_process_group(self.0, Signal::KILL);
+    }
+}
+
+async fn output_of(command: &mut Command, timeout: Duration) -> anyhow::Result<(ExitStatus, Vec<u8>)> {
+    // The agent's own environment may hold its key.
+    command.env_clear().env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
+    let mut child = command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .process_group(0)
+        .spawn()
+        .context("cannot start it")?;
+    let group = Group(child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("it has no pid")?);
+    // It may have ended already.
+    let _ = rustix::process::setpriority_pgrp(Some(group.0), NICE);
+    let _ = rustix::process::prlimit(
+        Some(group.0),
+        Resource::Data,
+        Rlimit { current: MEMORY_BYTES_MAX, maximum: MEMORY_BYTES_MAX },
+    );
+    let running = async {
+        let mut output = Vec::new();
+        child
+            .stdout
+            .take()
+            .context("it has no output")?
+            .take(OUTPUT_BYTES_MAX as u64 + 1)
+            .read_to_end(&mut output)
+            .await?;
+        ensure!(output.len() <= OUTPUT_BYTES_MAX, "it printed more than {} MiB", OUTPUT_BYTES_MAX >> 20);
+        Ok((child.wait().await?, output))
+    };
+    tokio::time::timeout(timeout, running)
+        .await
+        .ok()
+        .with_context(|| format!("it took longer than its timeout of {timeout:?}, and was killed"))?
+}
+
+async fn run(script: &Script) -> anyhow::Result<Page> {
+    ensure_trusted(Path::new(&script.command[0]))?;
+    let mut command = Command::new(&script.command[0]);
+    if let Some(user) = &script.user {
+        let users = std::fs::read_to_string("/etc/passwd")?;
+        let entry =
+            users.lines().map(|line| line.split(':').collect::<Vec<_>>()).find(|entry| entry[0] == user);
+        let Some([_, _, uid, gid, ..]) = entry.as_deref() else { bail!("/etc/passwd has no user {user}") };
+        command.uid(uid.parse()?).gid(gid.parse()?);
+    }
+    let (status, output) =
+        output_of(command.args(&script.command[1..]), script.timeout.map_or(TIMEOUT, |time| time.0)).await?;
+    let mut page = Page::default();
+    match (script.format, status.code()) {
+        (ScriptFormat::Nagios, Some(state @ 0..=3)) => {
+            nagios(&mut page, &script.name, state, &String::from_utf8_lossy(&output))
+        }
+        (ScriptFormat::Prometheus, Some(0)) => page.read(&output, Syntax::Classic, Reading::default())?,
+        (ScriptFormat::Influx, Some(0)) => influx(&mut page, &output)?,
+        _ => bail!("it ended with {status}"),
+    }
+    page.series(Reading::default()).1.map(|()| page)
+}
+
+/// The state of a check, and its performance data: `TEXT | 'label'=VALUE[UNIT];...`.
+fn nagios(page: &mut Page, name: &str, state: i32, output: &str) {
+    page.put(&["nagios_state"], &[("name", name)], f64::from(state));
+    for (_, mut rest) in output.lines().filter_map(|line| line.split_once('|')) {
+        while let Some((label, behind)) = rest.split_once('=') {
+            let value = behind.split([';', ' ']).next().unwrap_or_default();
+            let number = value.trim_end_matches(|last: char| !last.is_ascii_digit());
+            let labels = [
+                ("name", name),
+                ("label", label.trim().trim_matches('\'')),
+                ("unit", &value[number.len()..]),
+            ];
+            page.put(&["nagios_value"], &labels, number.parse().ok());
+            rest = behind.split_once(' ').unwrap_or_default().1;
+        }
+    }
+}
+
+fn influx(page: &mut Page, output: &[u8]) -> anyhow::Result<()> {
+    let mut points =
+        Points::new(Default::default(), 0, (8 * OUTPUT_BYTES_MAX, Memory::unlimited().take_nothing()));
+    Format::Influx { precision_ns: None, database: String::new() }.decode(output, &mut points)?;
+    ensure!(points.refusals.count == 0, "{}", points.refusals.texts.join("; "));
+    for (labels, point) in points.iter() {
+        let (name, labels): (Vec<_>, Vec<_>) =
+            decode_label_pairs(labels).partition(|(name, _)| *name == METRIC_NAME);
+        page.put(
+            &[name.first().context("a line has no name")?.1],
+            &labels,
+            point.value.as_ref().map(Value::sum),
+        );
+    }
+    Ok(())
+}
+
+async fn repeat(outlet: &Outlet, script: &Script) {
+    let (config, subject) = (&outlet.config, format!("script {}", script.name));
+    let mut schedule = Schedule::new(
+        script.interval.map_or(config.interval(), |time| time.0),
+        hash(&[&config.agent.instance, &subject]),
+    );
+    let mut feed = Feed::new(&subject, config.host_job(), &config.agent.instance);
+    loop {
+        let (time_ms, began) = (schedule.tick().await, Instant::now());
+        let page = outlet.health.note(&subject, run(script).await);
+        let (success, mut page) = (f64::from(page.is_some()), page.unwrap_or_default());
+        page.put(&["saturn_agent_exec_success"], &[("name", &script.name)], success);
+        page.put(
+            &["saturn_agent_exec_duration_seconds"],
+            &[("name", &script.name)],
+            began.elapsed().as_secs_f64(),
+        );
+        outlet.take(feed.round(&page, time_ms, &outlet.pool));
+    }
+}
+
+/// Only these, and once a minute: the states of all units cost systemd seconds on a large host.
+async fn failed_units(outlet: Rc<Outlet>) {
+    let instance = &outlet.config.agent.instance;
+    let (mut schedule, mut feed) = (
+        Schedule::new(Duration::from_mins(1), hash(&[instance])),
+        Feed::new("systemd", outlet.config.host_job(), instance),
+    );
+    loop {
+        let (time_ms, mut page) = (schedule.tick().await, Page::default());
+        let listed = output_of(
+            Command::new("systemctl")
+                .args(["list-units", "--failed", "--plain", "--no-legend"])
+                .stderr(Stdio::null()),
+            TIMEOUT,
+        )
+        .await;
+        let listed = listed.ok().filter(|(status, _)| status.success()).map(|(_, output)| output);
+        page.put(
+            &["node_scrape_collector_success"],
+            &[("collector", "systemd")],
+            f64::from(listed.is_some()),
+        );
+        for unit in String::from_utf8_lossy(&listed.unwrap_or_default())
+            .lines()
+            .filter_map(|line| line.split_whitespace().next())
+        {
+            page.put(&["node_systemd_unit_state"], &[("name", unit), ("state", "failed")], 1.0);
+        }
+        outlet.take(feed.round(&page, time_ms, &outlet.pool));
+    }
+}

@@ -1,0 +1,74 @@
+//! The agent's listeners of HTTP, version 1 and 2. All are off until the configuration names them.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use http::{HeaderValue, StatusCode};
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt as _, Full};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use tokio::net::TcpListener;
+use tokio::task::spawn_local;
+
+const CONNECTIONS_MAX: usize = 10_000;
+/// A connection without a request is closed after so long.
+const IDLE_MAX: Duration = Duration::from_mins(10);
+
+pub(crate) type Request = http::Request<hyper::body::Incoming>;
+pub(crate) type Response = http::Response<BoxBody<Bytes, Infallible>>;
+
+pub(crate) fn response(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response {
+    let mut response = Response::new(Full::new(body.into()).boxed());
+    *response.status_mut() = status;
+    response.headers_mut().insert("content-type", HeaderValue::from_static(content_type));
+    response
+}
+
+#[derive(Clone)]
+struct OnThisThread;
+
+impl<F: Future + 'static> hyper::rt::Executor<F> for OnThisThread {
+    fn execute(&self, task: F) {
+        spawn_local(task);
+    }
+}
+
+/// `key` is where the configuration has the address.
+pub(crate) async fn start(
+    address: SocketAddr,
+    key: &str,
+    answer: impl AsyncFn(Request) -> Response + 'static,
+) -> anyhow::Result<()> {
+    let listener =
+        TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address} ({key})"))?;
+    let answer = Rc::new(answer);
+    spawn_local(async move {
+        loop {
+            let Some((stream, _)) =
+                listener.accept().await.ok().filter(|_| Rc::strong_count(&answer) <= CONNECTIONS_MAX)
+            else {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            };
+            let answer = Rc::clone(&answer);
+            let service = hyper::service::service_fn(move |request| {
+                let answer = Rc::clone(&answer);
+                async move { Ok::<_, Infallible>(answer(request).await) }
+            });
+            spawn_local(async move {
+                tokio::time::timeout(crate::client::TIMEOUT, stream.readable()).await??;
+                stream.set_nodelay(true)?;
+                let mut builder = Builder::new(OnThisThread);
+                builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_MAX);
+                builder.http2().timer(TokioTimer::new()).keep_alive_interval(IDLE_MAX);
+                builder.serve_connection(TokioIo::new(stream), service).await
+            });
+        }
+    });
+    Ok(())
+}

@@ -1,0 +1,335 @@
+//! The rounds of one receiver, on disk from before they are sent until they are acknowledged.
+//!
+//! A record is marked in place when it is delivered, so two lanes can deliver in any order. A kill loses nothing. A full spool first thins its
+//! older half and only then drops segments. Without a usable disk it goes on in memory. Invariant: every sample that it took is counted in
+//! [`Books`] exactly once.
+
+mod dictionaries;
+mod record;
+mod segment;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use saturn_proto::rounds::{Dictionary, Round};
+
+use crate::config::agent::Spool as Settings;
+use crate::health::Health;
+use crate::{clock, saved};
+use dictionaries::Dictionaries;
+use record::Record;
+use segment::{Segment, State};
+
+const SEGMENT_BYTES: usize = 1 << 20;
+/// At least every fourth round stays.
+const THINNED_MAX: u32 = 2;
+const MEMORY_BYTES_MAX: usize = 16 << 20;
+/// So often a disk that failed is tried again.
+const MEMORY_SEGMENT_MS: i64 = 30_000;
+
+/// What became of all samples: `taken` is the sum of the others.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Books {
+    pub(crate) taken: u64,
+    pub(crate) sent: u64,
+    pub(crate) refused: u64,
+    pub(crate) thinned: u64,
+    pub(crate) dropped: u64,
+    pub(crate) waiting: u64,
+}
+
+/// A round that a lane has. It must come back by [`Spool::acknowledge`] or [`Spool::give_back`].
+#[derive(Clone, Copy)]
+pub(crate) struct Ticket {
+    segment: u64,
+    slot: usize,
+}
+
+/// See the module's description.
+pub(crate) struct Spool {
+    settings: Settings,
+    health: Rc<Health>,
+    segments: BTreeMap<u64, Segment>,
+    /// The number of the segment that takes records. It is made with its first one.
+    current: u64,
+    /// Of dictionaries, since it began.
+    current_extra_bytes: usize,
+    dictionaries: Dictionaries,
+    /// Segments from this one on may not have reached the disk.
+    first_unsynced: Arc<AtomicU64>,
+    pub(crate) books: Books,
+}
+
+impl Spool {
+    pub(crate) fn open(settings: Settings, health: Rc<Health>) -> Self {
+        let (mut segments, mut current) = (BTreeMap::new(), 0);
+        for name in saved::names_in(&settings.path) {
+            let Some(Ok(number)) = name.strip_suffix(".rounds").map(str::parse::<u64>) else { continue };
+            current = current.max(number + 1);
+            if let Some((segment, damaged)) =
+                health.note(&format!("spool file {name}"), Segment::open(settings.path.join(&name)))
+            {
+                health.count("spool_damaged_bytes_total", damaged);
+                segments.insert(number, segment);
+            }
+        }
+        let waiting = segments.values().map(Segment::undelivered_samples).sum();
+        let (books, dictionaries) =
+            (Books { taken: waiting, waiting, ..Books::default() }, Dictionaries::open(&settings.path));
+        let mut spool = Self {
+            settings,
+            health,
+            segments,
+            current,
+            current_extra_bytes: 0,
+            dictionaries,
+            first_unsynced: Arc::default(),
+            books,
+        };
+        spool.begin_segment();
+        spool
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.segments.values().map(Segment::bytes).sum::<usize>() + self.dictionaries.bytes()
+    }
+
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.bytes() > self.settings.max_bytes.0 / 5 * 4
+    }
+
+    pub(crate) fn is_on_disk(&self) -> bool {
+        self.segments.get(&self.current).is_none_or(|segment| segment.path.is_some())
+    }
+
+    /// Whether a lane has rounds.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.segments.values().any(|segment| segment.has(State::Taken))
+    }
+
+    /// Whether rounds wait that no lane has.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.books.waiting > 0 && self.segments.values().any(|segment| segment.has(State::Waiting))
+    }
+
+    /// When the oldest of those was taken.
+    pub(crate) fn oldest_ms(&mut self) -> Option<i64> {
+        let (tickets, rounds) = self.take_oldest(1);
+        self.give_back(&tickets);
+        rounds.first().map(|round| round.time_ms)
+    }
+
+    /// The series of a source's last regular round, in this run or an earlier one, unless they are these.
+    pub(crate) fn series_before(&self, source: u64, now: &Dictionary) -> Option<Arc<Dictionary>> {
+        self.dictionaries.get(source, self.dictionaries.latest_id(source).filter(|id| *id != now.id())?)
+    }
+
+    /// The sources of earlier runs that have had no round in this one.
+    pub(crate) fn unclaimed(&self) -> Vec<u64> {
+        self.dictionaries.unclaimed()
+    }
+
+    pub(crate) fn forget(&mut self, source: u64) {
+        self.dictionaries.forget(source);
+    }
+
+    /// `None`: neither the disk nor the memory takes it.
+    pub(crate) fn append(&mut self, round: &Round) -> Option<Ticket> {
+        if self.segments.get(&self.current).is_some_and(|segment| self.is_complete(segment)) {
+            self.begin_segment();
+        }
+        let (number, written) =
+            round.is_regular.then(|| self.dictionaries.note(round.source, &round.dictionary)).unzip();
+        let (dictionary_id, samples) = (round.dictionary.id(), round.samples() as u32);
+        let has_file = round.is_regular && self.dictionaries.has_file(dictionary_id);
+        let dictionary = &if has_file { Vec::new() } else { dictionaries::pack(&round.dictionary) };
+        let record =
+            Record { source: round.source, number, samples, dictionary_id, dictionary, row: &round.row(&[]) };
+        self.current_extra_bytes += written.unwrap_or_default();
+        let slot = self.write(&record).or_else(|error| {
+            let folder = self.settings.path.display();
+            self.health.complain(
+                "spool",
+                format_args!(
+                    "cannot write to {folder}: {error}; samples wait in memory, and a restart loses them"
+                ),
+            );
+            self.begin_segment();
+            self.segments.insert(self.current, Segment::create(None)?);
+            self.write(&record)
+        });
+        self.books.taken += u64::from(samples);
+        *if slot.is_ok() { &mut self.books.waiting } else { &mut self.books.dropped } += u64::from(samples);
+        slot.ok().map(|slot| Ticket { segment: self.current, slot })
+    }
+
+    fn is_complete(&self, segment: &Segment) -> bool {
+        let age_ms_max =
+            if segment.path.is_some() { clock::ms(self.settings.max_age.0) / 24 } else { MEMORY_SEGMENT_MS };
+        segment.bytes() + self.current_extra_bytes >= SEGMENT_BYTES.min(self.settings.max_bytes.0 / 16)
+            || (clock::now_ms() - segment.began_ms).abs() > age_ms_max
+    }
+
+    fn write(&mut self, record: &Record<'_>) -> io::Result<usize> {
+        if let Some(segment) = self.segments.get_mut(&self.current) {
+            return segment.append(record, State::Taken);
+        }
+        let new = Segment::create(Some(self.settings.path.join(format!("{:012}.rounds", self.current))))?;
+        self.segments
+            .entry(self.current)
+            .or_insert(new)
+            .append(record, State::Taken)
+            .inspect(|_| _ = self.health.forget("spool"))
+    }
+
+    /// Closes the current segment, and makes room for the next.
+    fn begin_segment(&mut self) {
+        self.segments.entry(self.current).and_modify(Segment::close);
+        (self.current, self.current_extra_bytes) = (self.current + 1, 0);
+        // If this fails, so does the next write, which says why.
+        let _ = self.dictionaries.folders().map(std::fs::create_dir_all);
+        let oldest_ms = clock::now_ms() - clock::ms(self.settings.max_age.0);
+        while self.remove_first(|segment| segment.written_ms < oldest_ms || !segment.has(State::Waiting)) {}
+        while self.is_nearly_full() && self.thin() {}
+        while self.bytes() > self.settings.max_bytes.0 / 16 * 15 && self.remove_first(|_| true) {}
+        let is_in_memory = |segment: &Segment| segment.path.is_none();
+        while self
+            .segments
+            .values()
+            .filter(|segment| is_in_memory(segment))
+            .map(Segment::bytes)
+            .sum::<usize>()
+            > MEMORY_BYTES_MAX
+            && self.remove_first(is_in_memory)
+        {}
+    }
+
+    /// Whether a segment of the older half could be thinned once more.
+    fn thin(&mut self) -> bool {
+        let half = self.segments.len() / 2;
+        let older = self
+            .segments
+            .values_mut()
+            .take(half)
+            .filter(|one| one.thinned < THINNED_MAX && !one.has(State::Taken));
+        let Some(segment) = older.min_by_key(|segment| segment.thinned) else { return false };
+        let before = segment.undelivered_samples();
+        self.health.note("thinning of the spool", segment.thin());
+        let thinned = before - segment.undelivered_samples();
+        self.books.thinned += thinned;
+        self.books.waiting -= thinned;
+        true
+    }
+
+    /// Whether there was such a segment that no lane uses.
+    fn remove_first(&mut self, is_meant: impl Fn(&Segment) -> bool) -> bool {
+        let found = self
+            .segments
+            .extract_if(..self.current, |_, segment| is_meant(segment) && !segment.has(State::Taken))
+            .next();
+        let Some((_, segment)) = found else { return false };
+        let samples = segment.undelivered_samples();
+        if samples > 0 {
+            tracing::error!(
+                samples,
+                "the spool drops its oldest samples: restore delivery, or raise agent.spool.max_bytes and max_age"
+            );
+        }
+        self.books.dropped += samples;
+        self.books.waiting -= samples;
+        let _ = segment.path.map(std::fs::remove_file);
+        self.dictionaries.sweep(|id| self.segments.values().any(|segment| segment.dictionaries.contains(id)));
+        true
+    }
+
+    /// The oldest rounds of the backlog, until they have so many samples.
+    pub(crate) fn take_oldest(&mut self, samples_max: usize) -> (Vec<Ticket>, Vec<Round>) {
+        let (mut tickets, mut rounds, mut samples, mut loaded) = (Vec::new(), Vec::new(), 0, HashMap::new());
+        let mut decode = |bytes: Vec<u8>| {
+            let Record { source, number, dictionary_id, dictionary, row, .. } = Record::at(&bytes, 0)?.record;
+            let load =
+                || dictionaries::unpack(dictionary).or_else(|| self.dictionaries.get(source, dictionary_id));
+            let round =
+                Round::of_row(loaded.entry(dictionary_id).or_insert_with(load).clone()?, row, &[]).ok()?;
+            Some(Round { source, is_regular: number.is_some(), ..round })
+        };
+        for (number, segment) in &mut self.segments {
+            for slot in 0..segment.slots.len() {
+                if samples >= samples_max {
+                    return (tickets, rounds);
+                } else if segment.slots[slot].state != State::Waiting {
+                    continue;
+                }
+                let bytes = segment.read(slot);
+                if bytes
+                    .as_ref()
+                    .is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))
+                {
+                    return (tickets, rounds);
+                } else if let Some(round) = bytes.ok().and_then(&mut decode) {
+                    segment.slots[slot].state = State::Taken;
+                    samples += round.values.len();
+                    tickets.push(Ticket { segment: *number, slot });
+                    rounds.push(round);
+                } else {
+                    self.health.complain("spool", "a round is damaged on disk, and is dropped");
+                    segment.finish(slot);
+                    self.books.dropped += u64::from(segment.slots[slot].samples);
+                    self.books.waiting -= u64::from(segment.slots[slot].samples);
+                }
+            }
+        }
+        (tickets, rounds)
+    }
+
+    fn segment_of(&mut self, ticket: &Ticket) -> &mut Segment {
+        self.segments.get_mut(&ticket.segment).expect("a segment stays while a lane has one of its rounds")
+    }
+
+    /// The rounds join the backlog.
+    pub(crate) fn give_back(&mut self, tickets: &[Ticket]) {
+        tickets.iter().for_each(|ticket| self.segment_of(ticket).slots[ticket.slot].state = State::Waiting);
+    }
+
+    /// The receiver has the rounds, but for so many samples that it will never take.
+    pub(crate) fn acknowledge(&mut self, tickets: &[Ticket], refused: u64) {
+        let mut samples = 0;
+        for ticket in tickets {
+            let segment = self.segment_of(ticket);
+            segment.finish(ticket.slot);
+            samples += u64::from(segment.slots[ticket.slot].samples);
+        }
+        self.books.waiting -= samples;
+        self.books.refused += refused;
+        self.books.sent += samples - refused;
+        while self.remove_first(|segment| !segment.has(State::Waiting)) {}
+    }
+
+    /// A function that returns when all rounds so far are safe from a power cut. It is for another thread.
+    pub(crate) fn syncing(&self) -> impl FnOnce() -> io::Result<()> + Send + use<> {
+        let mut paths: BTreeSet<PathBuf> = self.dictionaries.folders().into();
+        paths.extend(self.settings.path.ancestors().take(2).map(PathBuf::from));
+        let (first_unsynced, current) = (Arc::clone(&self.first_unsynced), self.current);
+        for (_, segment) in self.segments.range(first_unsynced.load(Ordering::Acquire)..) {
+            paths.extend(
+                segment.dictionaries.iter().map(|id| self.dictionaries.file(*id)).chain(segment.path.clone()),
+            );
+        }
+        move || {
+            paths.iter().try_for_each(|path| match std::fs::File::open(path) {
+                // It was delivered meanwhile.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                file => file?.sync_data(),
+            })?;
+            first_unsynced.fetch_max(current, Ordering::Release);
+            Ok(())
+        }
+    }
+}

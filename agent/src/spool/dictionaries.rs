@@ -1,0 +1,136 @@
+//! The dictionaries of regular rounds, a file each, and a link from each source to its latest one.
+//!
+//! By these links the agent knows after a restart which series have vanished meanwhile.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use saturn_proto::rounds::Dictionary;
+use saturn_proto::snappy;
+
+use crate::saved;
+
+const FOLDERS: [&str; 2] = ["dictionaries", "sources"];
+
+pub(super) fn pack(dictionary: &Dictionary) -> Vec<u8> {
+    snappy::compress(&dictionary.to_bytes())
+}
+
+pub(super) fn unpack(packed: &[u8]) -> Option<Arc<Dictionary>> {
+    Dictionary::from_bytes(&snappy::decompress(packed, usize::MAX).ok()?).ok().map(Arc::new)
+}
+
+struct Source {
+    id: u128,
+    /// `None` until it has a round in this run.
+    dictionary: Option<Arc<Dictionary>>,
+    rounds: u8,
+}
+
+pub(super) struct Dictionaries {
+    folder: PathBuf,
+    /// Their sizes.
+    files: HashMap<u128, usize>,
+    sources: HashMap<u64, Source>,
+}
+
+impl Dictionaries {
+    pub(super) fn open(folder: &Path) -> Self {
+        let mut this = Self { folder: folder.to_owned(), files: HashMap::new(), sources: HashMap::new() };
+        let [files, links] = FOLDERS.map(|name| saved::names_in(folder.join(name)));
+        for id in files.iter().filter_map(|name| u128::from_str_radix(name, 16).ok()) {
+            this.files.insert(id, this.file(id).metadata().map_or(0, |file| file.len() as usize));
+        }
+        for source in links.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()) {
+            let target = this.link(source).read_link().unwrap_or_default();
+            let id = target.file_name().and_then(|name| u128::from_str_radix(name.to_str()?, 16).ok());
+            this.sources.insert(source, Source { id: id.unwrap_or_default(), dictionary: None, rounds: 0 });
+        }
+        this
+    }
+
+    pub(super) fn folders(&self) -> [PathBuf; 2] {
+        FOLDERS.map(|name| self.folder.join(name))
+    }
+
+    pub(super) fn file(&self, id: u128) -> PathBuf {
+        self.folder.join(format!("dictionaries/{id:032x}"))
+    }
+
+    fn link(&self, source: u64) -> PathBuf {
+        self.folder.join(format!("sources/{source:016x}"))
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.files.values().sum()
+    }
+
+    pub(super) fn has_file(&self, id: u128) -> bool {
+        self.files.contains_key(&id)
+    }
+
+    pub(super) fn get(&self, source: u64, id: u128) -> Option<Arc<Dictionary>> {
+        let latest = self
+            .sources
+            .get(&source)
+            .filter(|known| known.id == id)
+            .and_then(|known| known.dictionary.clone());
+        latest.or_else(|| unpack(&saved::read(&self.file(id))?))
+    }
+
+    pub(super) fn latest_id(&self, source: u64) -> Option<u128> {
+        self.sources.get(&source).map(|known| known.id)
+    }
+
+    /// The sources of earlier runs that have had no round in this one.
+    pub(super) fn unclaimed(&self) -> Vec<u64> {
+        self.sources
+            .iter()
+            .filter(|(_, known)| known.dictionary.is_none())
+            .map(|(source, _)| *source)
+            .collect()
+    }
+
+    /// Notes a regular round. Returns its number, and how many bytes were written for it.
+    pub(super) fn note(&mut self, source: u64, dictionary: &Arc<Dictionary>) -> (u8, usize) {
+        let id = dictionary.id();
+        let rounds = self.sources.get(&source).map_or(0, |known| known.rounds.wrapping_add(1));
+        let before =
+            self.sources.insert(source, Source { id, dictionary: Some(Arc::clone(dictionary)), rounds });
+        if before.is_some_and(|before| before.id == id && before.dictionary.is_some()) && self.has_file(id) {
+            return (rounds, 0);
+        }
+        let _ = std::fs::remove_file(self.link(source));
+        let _ = std::os::unix::fs::symlink(format!("../dictionaries/{id:032x}"), self.link(source));
+        // A power cut may have torn the file of an earlier run. Without a file, records carry the dictionary themselves.
+        if self.has_file(id) && saved::read(&self.file(id)).is_some() {
+            return (rounds, 0);
+        }
+        let packed = pack(dictionary);
+        match saved::write(&self.file(id), &packed) {
+            Ok(()) => self.files.insert(id, packed.len()),
+            Err(_) => {
+                let _ = std::fs::remove_file(self.file(id).with_extension("new"));
+                self.files.remove(&id)
+            }
+        };
+        (rounds, packed.len())
+    }
+
+    pub(super) fn forget(&mut self, source: u64) {
+        if self.sources.remove(&source).is_some() {
+            let _ = std::fs::remove_file(self.link(source));
+        }
+    }
+
+    /// Removes the files that neither a source nor a segment needs.
+    pub(super) fn sweep(&mut self, is_in_segment: impl Fn(&u128) -> bool) {
+        let latest: std::collections::HashSet<_> = self.sources.values().map(|known| known.id).collect();
+        let unused: Vec<_> =
+            self.files.extract_if(|id, _| !latest.contains(id) && !is_in_segment(id)).collect();
+        for (id, _) in unused {
+            let _ = std::fs::remove_file(self.file(id));
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! One file of records, and which of them wait.
+
+use std::collections::HashSet;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use super::record::{DELIVERED, Record, STATE_AT};
+use crate::clock;
+
+/// A record counts as at least so many bytes. That bounds the memory of all slots.
+const RECORD_BYTES_MIN: usize = 256;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum State {
+    /// For the replay lane.
+    Waiting,
+    /// A lane has it.
+    Taken,
+    Done,
+}
+
+pub(super) struct Slot {
+    start: u32,
+    len: u32,
+    pub(super) samples: u32,
+    pub(super) state: State,
+}
+
+#[derive(Default)]
+pub(super) struct Segment {
+    /// `None`: it is in memory, because the disk takes nothing.
+    pub(super) path: Option<PathBuf>,
+    /// While records are appended, and always in memory.
+    file: Option<File>,
+    len: usize,
+    pub(super) slots: Vec<Slot>,
+    /// Those that have files of their own.
+    pub(super) dictionaries: HashSet<u128>,
+    /// Every round is still there whose number is a multiple of 2 to this power.
+    pub(super) thinned: u32,
+    pub(super) began_ms: i64,
+    pub(super) written_ms: i64,
+}
+
+impl Segment {
+    pub(super) fn create(path: Option<PathBuf>) -> io::Result<Self> {
+        let file = match &path {
+            Some(path) => File::options().read(true).write(true).create(true).truncate(true).open(path)?,
+            None => memfd_create("spool", MemfdFlags::CLOEXEC)?.into(),
+        };
+        Ok(Self { path, file: Some(file), began_ms: clock::now_ms(), ..Self::default() })
+    }
+
+    /// One of an earlier run, and how many of its bytes are damaged.
+    pub(super) fn open(path: PathBuf) -> io::Result<(Self, usize)> {
+        let (bytes, written_ms) = (std::fs::read(&path)?, clock::unix_ms(path.metadata()?.modified()?));
+        let mut segment =
+            Self { path: Some(path), len: bytes.len(), began_ms: written_ms, written_ms, ..Self::default() };
+        let mut damaged = bytes.len();
+        for found in Record::all(&bytes) {
+            damaged -= found.range.len();
+            if !found.is_delivered {
+                segment.list(&found.record, found.range, State::Waiting);
+            }
+        }
+        Ok((segment, damaged))
+    }
+
+    fn list(&mut self, record: &Record<'_>, range: std::ops::Range<usize>, state: State) {
+        self.slots.push(Slot {
+            start: range.start as u32,
+            len: range.len() as u32,
+            samples: record.samples,
+            state,
+        });
+        self.dictionaries.extend(record.dictionary.is_empty().then_some(record.dictionary_id));
+    }
+
+    /// Takes no more records.
+    pub(super) fn close(&mut self) {
+        self.file.take_if(|_| self.path.is_some());
+        self.slots.shrink_to_fit();
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.len.max(self.slots.len() * RECORD_BYTES_MIN)
+    }
+
+    pub(super) fn has(&self, state: State) -> bool {
+        self.slots.iter().rev().any(|slot| slot.state == state)
+    }
+
+    pub(super) fn undelivered_samples(&self) -> u64 {
+        self.slots.iter().filter(|slot| slot.state != State::Done).map(|slot| u64::from(slot.samples)).sum()
+    }
+
+    fn with_file(&self, work: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+        match (&self.file, &self.path) {
+            (Some(file), _) => work(file),
+            (None, Some(path)) => {
+                work(&File::options().read(true).write(true).open(path).or_else(|_| File::open(path))?)
+            }
+            (None, None) => unreachable!("a segment in memory keeps its file"),
+        }
+    }
+
+    /// Returns the place of its slot.
+    pub(super) fn append(&mut self, record: &Record<'_>, state: State) -> io::Result<usize> {
+        let bytes = record.to_bytes();
+        self.with_file(|file| file.write_all_at(&bytes, self.len as u64))?;
+        self.list(record, self.len..self.len + bytes.len(), state);
+        (self.len, self.written_ms) = (self.len + bytes.len(), clock::now_ms());
+        Ok(self.slots.len() - 1)
+    }
+
+    pub(super) fn read(&self, slot: usize) -> io::Result<Vec<u8>> {
+        let Slot { start, len, .. } = self.slots[slot];
+        let mut bytes = vec![0; len as usize];
+        self.with_file(|file| file.read_exact_at(&mut bytes, start.into())).map(|()| bytes)
+    }
+
+    pub(super) fn finish(&mut self, slot: usize) {
+        self.slots[slot].state = State::Done;
+        // If this fails, the round is sent again after a restart.
+        let _ = self
+            .with_file(|file| file.write_all_at(&[DELIVERED], u64::from(self.slots[slot].start) + STATE_AT));
+    }
+
+    /// Keeps every second of the regular rounds of each source. No lane may have one of its records.
+    pub(super) fn thin(&mut self) -> io::Result<()> {
+        self.thinned += 1;
+        let mut new = Self::create(self.path.as_ref().map(|path| path.with_file_name("thinned")))?;
+        for slot in (0..self.slots.len()).filter(|slot| self.slots[*slot].state == State::Waiting) {
+            if let Some(found) = Record::at(&self.read(slot)?, 0)
+                && found.record.number.is_none_or(|number| number.trailing_zeros() >= self.thinned)
+            {
+                new.append(&found.record, State::Waiting)?;
+            }
+        }
+        if let Some((from, to)) = new.path.as_ref().zip(self.path.as_ref()) {
+            new.with_file(|file| {
+                file.set_modified(to.metadata()?.modified()?).and_then(|()| file.sync_data())
+            })?;
+            std::fs::rename(from, to)?;
+        }
+        (self.file, self.len, self.slots, self.dictionaries) =
+            (new.file, new.len, new.slots, new.dictionaries);
+        self.close();
+        Ok(())
+    }
+}

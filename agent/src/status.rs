@@ -1,0 +1,98 @@
+//! How the agent is doing: as series of its own, and in words.
+
+use std::fmt::Write as _;
+
+use saturn_proto::exposition::put_sample;
+use saturn_proto::rounds::Round;
+
+use crate::clock;
+use crate::host::files::number;
+use crate::outlet::Outlet;
+use crate::page::Page;
+use crate::spool::Books;
+
+pub(crate) fn resident_bytes() -> f64 {
+    let pages =
+        std::fs::read_to_string("/proc/self/statm").ok().and_then(|text| number(text.split(' ').nth(1)?));
+    pages.unwrap_or_default() * rustix::param::page_size() as f64
+}
+
+pub(crate) fn own_page(outlet: &Outlet) -> Page {
+    let mut page = Page::default();
+    let mut put =
+        |name: &str, labels: &[(&str, &str)], value: f64| page.put(&["saturn_agent_", name], labels, value);
+    let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    put("build_info", &[("version", env!("CARGO_PKG_VERSION"))], 1.0);
+    put("cpu_seconds_total", &[], (cpu.tv_sec * 1000 + cpu.tv_nsec / 1_000_000) as f64 / 1000.0);
+    put("resident_memory_bytes", &[], resident_bytes());
+    put("series", &[], outlet.series() as f64);
+    outlet.health.figures.borrow().iter().for_each(|(name, value)| put(name, &[], *value));
+    for receiver in &outlet.receivers {
+        let (name, spool) = (("receiver", &receiver.name[..]), receiver.lanes.spool.borrow());
+        let Books { sent, refused, thinned, dropped, waiting, .. } = spool.books;
+        for (result, samples) in
+            [("sent", sent), ("refused", refused), ("thinned", thinned), ("dropped", dropped)]
+        {
+            put("samples_total", &[name, ("result", result)], samples as f64);
+        }
+        put("spool_samples", &[name], waiting as f64);
+        put("spool_bytes", &[name], spool.bytes() as f64);
+        put("spool_usable", &[name], spool.is_on_disk().into());
+        put("endpoints_open", &[name], receiver.lanes.open_circuits() as f64);
+    }
+    page
+}
+
+pub(crate) fn in_words(outlet: &Outlet) -> String {
+    let ((up, down), problems) = (outlet.health.up_and_down(), outlet.health.problems());
+    let (name, version) = (&outlet.config.agent.instance, env!("CARGO_PKG_VERSION"));
+    let mut text = format!(
+        "saturn-agent {version} on {name}: {} series; targets: {up} up, {down} down\n",
+        outlet.series()
+    );
+    for receiver in &outlet.receivers {
+        let mut spool = receiver.lanes.spool.borrow_mut();
+        let since = spool
+            .oldest_ms()
+            .map(|oldest_ms| format!(", the oldest for {} s", (clock::now_ms() - oldest_ms) / 1000));
+        let Books { taken, sent, refused, thinned, dropped, waiting } = spool.books;
+        let _ = writeln!(
+            text,
+            "samples for {}: {taken} taken, {sent} sent, {refused} refused, {thinned} thinned, {dropped} dropped, {waiting} waiting{}",
+            receiver.name,
+            since.unwrap_or_default()
+        );
+    }
+    text + &if problems.is_empty() {
+        ALL_IS_WELL.to_owned()
+    } else {
+        format!("problems:\n  {}\n", problems.join("\n  "))
+    }
+}
+
+/// The last line of such a status.
+pub(crate) const ALL_IS_WELL: &str = "no problems\n";
+
+/// Rounds of the host as an exporter shows them. Whoever scrapes that adds `job`, `instance` and `up`.
+pub(crate) fn exposition(rounds: &[Round]) -> String {
+    let mut all: Vec<_> =
+        rounds.iter().flat_map(|round| round.dictionary.iter().zip(&round.values)).collect();
+    all.retain(|(series, _)| series.labels.metric_name() != "up");
+    all.sort_by_cached_key(|(series, _)| {
+        series.metadata.as_ref().map_or(series.labels.metric_name(), |family| &family.metric).to_owned()
+    });
+    let (mut text, mut described) = (String::new(), "");
+    for (series, value) in &all {
+        if let Some(family) = series
+            .metadata
+            .as_ref()
+            .filter(|family| family.metric != described && family.kind != Default::default())
+        {
+            described = &family.metric;
+            let _ = writeln!(text, "# TYPE {described} {}", family.kind);
+        }
+        put_sample(&mut text, &series.labels.to_builder().remove("job").remove("instance").build(), **value);
+        text.push('\n');
+    }
+    text
+}

@@ -1,0 +1,267 @@
+//! `saturnctl agents`: the hosts of a tenant, their tags and their remote configurations.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use clap::{Args, Subcommand};
+use reqwest::{Method, Url};
+use saturn_proto::fleet::{AgentReport, ConfigReport, FleetReport};
+use serde_json::Value;
+
+use crate::api::Api;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{self, Output};
+use crate::terminal::table::{counted, layout};
+use crate::{read, time};
+
+#[derive(Args)]
+pub(crate) struct Agents {
+    /// Tenant to ask for; without one, the node's default tenant.
+    #[arg(long, env = "SATURN_TENANT", value_name = "NAME", global = true)]
+    tenant: Option<String>,
+    #[command(subcommand)]
+    command: Option<AgentsCommand>,
+}
+
+#[derive(Default, Args)]
+struct Filter {
+    /// Only agents with this tag, label or fact, as NAME=VALUE. Repeat it for further ones.
+    #[arg(long = "label", value_name = "TEXT")]
+    labels: Vec<String>,
+}
+
+#[derive(Subcommand)]
+enum AgentsCommand {
+    /// List the agents, those with trouble first. This is the default.
+    #[command(alias = "list")]
+    Ls(Filter),
+    /// List the agents that have missed two heartbeats.
+    Silent(Filter),
+    /// Show all that is known about an agent.
+    Show {
+        /// Name of the agent: the label instance of its host.
+        name: String,
+    },
+    /// Set tags, which select remote configurations and become labels of alerts about silent hosts.
+    Tag {
+        /// Name of the agent.
+        name: String,
+        /// NAME=VALUE; NAME= removes a tag.
+        #[arg(required = true)]
+        tags: Vec<String>,
+    },
+    /// Forget a host that is gone for good, so that it does not count as silent.
+    Retire {
+        /// Name of the agent.
+        name: String,
+    },
+    /// Configure agents from here.
+    #[command(subcommand)]
+    Config(ConfigCommand),
+}
+
+#[derive(Subcommand)]
+enum ConfigCommand {
+    /// List the remote configurations, and how far each has come.
+    Ls,
+    /// Print the latest version of a remote configuration.
+    Get {
+        /// Name of the configuration.
+        name: String,
+    },
+    /// Roll out a configuration: to one agent, then to 1 %, 10 % and all. It stops by itself if agents refuse it.
+    #[command(after_help = "\
+Example:
+  saturnctl agents config set databases postgres.yml --label role=db")]
+    Set {
+        /// Name of the configuration.
+        name: String,
+        /// File with the keys and jobs that replace those of the agents.
+        file: PathBuf,
+        #[command(flatten)]
+        filter: Filter,
+        /// How long each step lasts at least.
+        #[arg(long, value_name = "DURATION", default_value = "10m")]
+        step: String,
+        /// Offer it to all agents at once. Each still goes back by itself.
+        #[arg(long)]
+        at_once: bool,
+    },
+    /// Delete a remote configuration. Its agents go back to their own files.
+    Delete {
+        /// Name of the configuration.
+        name: String,
+    },
+}
+
+impl Filter {
+    fn with(&self, more: &[(&'static str, &str)]) -> Vec<(&'static str, String)> {
+        let labels = self.labels.iter().map(|label| ("label", label.clone()));
+        labels.chain(more.iter().map(|(name, value)| (*name, (*value).to_owned()))).collect()
+    }
+}
+
+fn path(kind: &str, name: &str, parameters: &[(&str, String)]) -> String {
+    let mut url = Url::parse_with_params("http://node/api/v1/agents", parameters).expect("it is valid");
+    url.path_segments_mut().expect("it has a path").extend([kind, name]);
+    format!("{}?{}", url.path(), url.query().unwrap_or_default())
+}
+
+fn pairs(pairs: &BTreeMap<String, String>) -> String {
+    pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",")
+}
+
+/// Hosts write these texts, and must not steer the operator's terminal.
+fn printable(text: String) -> String {
+    text.replace(|next: char| next.is_control() && next != '\n', " ")
+}
+
+fn troubles(agent: &AgentReport) -> impl Iterator<Item = String> {
+    let refused =
+        agent.heartbeat.refused.iter().map(|refused| format!("refused {}: {}", refused.id, refused.reason));
+    agent.heartbeat.problems.iter().cloned().chain(refused)
+}
+
+const COLUMNS: [&str; 7] =
+    ["NAME", "LAST SEEN", "TARGETS UP", "WAITING SAMPLES", "CLOCK", "CONFIGURATION", "TAGS"];
+
+fn row(agent @ AgentReport { heartbeat, .. }: &AgentReport) -> Vec<String> {
+    let seen = format!("{} s ago", (time::now_ms() - agent.last_seen_ms).max(0) / 1000);
+    vec![
+        heartbeat.name.clone(),
+        if agent.is_silent {
+            format!("silent since {}", time::rfc3339(agent.last_seen_ms / 1000 * 1000))
+        } else {
+            seen
+        },
+        format!(
+            "{} of {}",
+            heartbeat.targets_up,
+            heartbeat.targets_up.saturating_add(heartbeat.targets_down)
+        ),
+        heartbeat.waiting_samples.to_string(),
+        format!("{:+} ms", heartbeat.clock_offset_ms),
+        [
+            heartbeat.running.as_deref().unwrap_or("local"),
+            if heartbeat.is_on_probation { " on probation" } else { "" },
+        ]
+        .concat(),
+        pairs(&agent.tags),
+    ]
+}
+
+fn list(FleetReport { agents, total, silent, .. }: &FleetReport) -> String {
+    let table = layout(&COLUMNS, &agents.iter().map(row).collect::<Vec<_>>());
+    let troubles: String = agents
+        .iter()
+        .flat_map(|agent| troubles(agent).map(|text| format!("{}: {text}\n", agent.heartbeat.name)))
+        .collect();
+    let cut = if agents.len() < *total {
+        format!("; {} are shown, choose others with --label", agents.len())
+    } else {
+        String::new()
+    };
+    printable(format!("{table}\n{troubles}{}, {silent} silent{cut}\n", counted(total, "agent")))
+}
+
+fn show(agent: &AgentReport) -> String {
+    let lines = COLUMNS.map(str::to_lowercase).into_iter().zip(row(agent));
+    let lines =
+        lines.chain([("labels".into(), pairs(&agent.heartbeat.labels))]).chain(agent.heartbeat.facts.clone());
+    let lines = lines.chain(troubles(agent).map(|text| ("problem".into(), text)));
+    printable(
+        lines
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(name, value)| format!("{name:16} {value}\n"))
+            .collect(),
+    )
+}
+
+fn configs(all: &[ConfigReport]) -> String {
+    let row = |one: &ConfigReport| {
+        let selector = if one.selector.is_empty() { "all".to_owned() } else { pairs(&one.selector) };
+        vec![
+            one.id.clone(),
+            selector,
+            one.state.clone(),
+            format!("{} of {}", one.running, one.agents),
+            one.failed.to_string(),
+            one.by.clone(),
+        ]
+    };
+    let reasons: String = all
+        .iter()
+        .filter_map(|one| Some(format!("\n{} stopped because of {}\n", one.id, one.reason.as_ref()?)))
+        .collect();
+    printable(
+        layout(
+            &["CONFIGURATION", "FOR", "ROLLOUT", "RUNNING", "FAILED", "BY"],
+            &all.iter().map(row).collect::<Vec<_>>(),
+        ) + &reasons,
+    )
+}
+
+pub(crate) async fn run(api: &Api, args: &Agents, output: Output) -> anyhow::Result<Exit> {
+    let tenant = args.tenant.as_deref();
+    let report = async |parameters: &[_]| {
+        anyhow::Ok(serde_json::from_value::<FleetReport>(
+            api.get("/api/v1/agents", tenant, parameters).await?.data,
+        )?)
+    };
+    let send = async |method, path: String, body| {
+        anyhow::Ok(serde_json::from_str::<Value>(&api.plain((method, &path), tenant, body).await?)?)
+    };
+    match args.command.as_ref().unwrap_or(&AgentsCommand::Ls(Filter::default())) {
+        AgentsCommand::Ls(filter) => output.print(&report(&filter.with(&[])).await?, list)?,
+        AgentsCommand::Silent(filter) => {
+            output.print(&report(&filter.with(&[("silent", "true")])).await?, list)?
+        }
+        AgentsCommand::Show { name } => {
+            let found = report(&[("label", format!("instance={name}"))]).await?.agents.pop();
+            output.print(&found.with_context(|| format!("there is no agent {name:?}"))?, show)?;
+        }
+        AgentsCommand::Tag { name, tags } => {
+            send(
+                Method::POST,
+                path("hosts", name, &tags.iter().map(|tag| ("tag", tag.clone())).collect::<Vec<_>>()),
+                String::new(),
+            )
+            .await?;
+            output::tell(&format!("tagged {name}\n"));
+        }
+        AgentsCommand::Retire { name } => {
+            send(Method::DELETE, path("hosts", name, &[]), String::new()).await?;
+            output::tell(&format!("retired {name}\n"));
+        }
+        AgentsCommand::Config(ConfigCommand::Ls) => {
+            output.print(&report(&[("limit", "1".into())]).await?.configs[..], configs)?
+        }
+        AgentsCommand::Config(ConfigCommand::Get { name }) => {
+            output::print(
+                send(Method::GET, path("configs", name, &[]), String::new()).await?["data"]["text"]
+                    .as_str()
+                    .unwrap_or_default(),
+            )?;
+        }
+        AgentsCommand::Config(ConfigCommand::Set { name, file, filter, step, at_once }) => {
+            let text =
+                String::from_utf8(read(file)?).with_context(|| format!("{} is no text", file.display()))?;
+            let stored = send(
+                Method::POST,
+                path("configs", name, &filter.with(&[("step", step), ("at_once", &at_once.to_string())])),
+                text,
+            )
+            .await?;
+            output::tell(&format!(
+                "rolling out {}; follow it with `saturnctl agents config ls`\n",
+                stored["data"]["id"].as_str().unwrap_or(name)
+            ));
+        }
+        AgentsCommand::Config(ConfigCommand::Delete { name }) => {
+            send(Method::DELETE, path("configs", name, &[]), String::new()).await?;
+            output::tell(&format!("deleted {name}\n"));
+        }
+    }
+    Ok(Exit::Success)
+}

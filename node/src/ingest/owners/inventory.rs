@@ -1,0 +1,388 @@
+//! The agents of one tenant and their remote configurations. No IO.
+//!
+//! A heartbeat changes only memory. Rows hold what the next owner cannot learn from heartbeats: which agents there are, their labels and tags,
+//! and since when they are silent. It takes all others for just seen, so an outage of the cluster does not make hosts look down.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use saturn_model::{Labels, LabelsBuilder, METRIC_NAME, STALE_NAN_BITS};
+use saturn_proto::fleet::{AgentReport, FleetReport, Heartbeat, HeartbeatAnswer};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::rollout::{Order, Rollout, Version, selects};
+
+const FORGOTTEN_AFTER_MS: i64 = 7 * 86_400_000;
+/// Until an agent tells its own.
+const INTERVAL_MS: u32 = 60_000;
+const CONFIGS_MAX: usize = 32;
+/// Of all agents' rows: a Raft group sends its rows in one message. What is only in memory counts a sixteenth.
+const BYTES_MAX: usize = 16 << 20;
+
+type Pairs = BTreeMap<String, String>;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Request {
+    Hear(Box<Heartbeat>),
+    List {
+        selector: Pairs,
+        only_silent: bool,
+        limit: usize,
+    },
+    /// An empty value removes a tag.
+    Tag(String, Pairs),
+    Retire(String),
+    GetConfig(String),
+    SetConfig(String, Order),
+    DeleteConfig(String),
+    /// All agents and configurations.
+    Clear,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Refusal {
+    NotFound(String),
+    OverLimit(String),
+}
+
+/// The row of an agent: its labels, its tags, and when it was last seen if it is silent.
+#[derive(Serialize, Deserialize)]
+struct Stored(Pairs, Pairs, Option<i64>);
+
+fn row_of(agent: &AgentReport) -> String {
+    json!(Stored(
+        agent.heartbeat.labels.clone(),
+        agent.tags.clone(),
+        agent.is_silent.then_some(agent.last_seen_ms)
+    ))
+    .to_string()
+}
+
+#[derive(Default)]
+struct Agent {
+    report: AgentReport,
+    /// Before the last reboot.
+    former_boot_id: Option<String>,
+    bytes: usize,
+}
+
+/// See the module's description.
+#[derive(Default)]
+pub(super) struct Inventory {
+    agents: BTreeMap<String, Agent>,
+    configs: BTreeMap<String, Rollout>,
+    /// Of any configuration. None comes twice, because agents remember which they refused.
+    pub(super) last_version: u64,
+    bytes: usize,
+    /// The keys of rows that are yet to be written.
+    changed: BTreeSet<String>,
+    written_series: HashSet<Labels>,
+}
+
+impl Inventory {
+    /// Takes in a row of an earlier owner.
+    pub(super) fn load(&mut self, key: &str, row: &[u8], now_ms: i64) -> serde_json::Result<()> {
+        match key.split_once('/') {
+            Some(("configs", name)) => _ = self.configs.insert(name.to_owned(), serde_json::from_slice(row)?),
+            Some(("agents", name)) => {
+                let Stored(labels, tags, last_seen_ms) = serde_json::from_slice(row)?;
+                let heartbeat = Heartbeat {
+                    name: name.to_owned(),
+                    labels,
+                    interval_ms: INTERVAL_MS,
+                    ..Heartbeat::default()
+                };
+                let (is_silent, last_seen_ms) = (last_seen_ms.is_some(), last_seen_ms.unwrap_or(now_ms));
+                let (report, bytes) = (
+                    AgentReport { heartbeat, tags, is_silent, last_seen_ms, offered: None },
+                    key.len() + row.len(),
+                );
+                self.agents.insert(name.to_owned(), Agent { report, bytes, former_boot_id: None });
+                self.bytes += bytes;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Rows by their keys; `None` removes one.
+    pub(super) fn take_changes(&mut self) -> Vec<(String, Option<String>)> {
+        let changed = std::mem::take(&mut self.changed);
+        let row = |key: &str| match key.split_once('/')? {
+            ("agents", name) => Some(row_of(&self.agents.get(name)?.report)),
+            (_, name) => Some(json!(self.configs.get(name)?).to_string()),
+        };
+        changed.iter().map(|key| (key.clone(), row(key))).collect()
+    }
+
+    pub(super) fn answer(
+        &mut self,
+        request: Request,
+        agents_max: u64,
+        now_ms: i64,
+    ) -> Result<Value, Refusal> {
+        let missing = |what: &str, name: &str| Refusal::NotFound(format!("there is no {what} {name:?}"));
+        match request {
+            Request::Hear(heartbeat) => return Ok(json!(self.hear(*heartbeat, agents_max, now_ms)?)),
+            Request::List { selector, only_silent, limit } => {
+                return Ok(json!(
+                    self.report(
+                        |agent| selects(&selector, agent) && (agent.is_silent || !only_silent),
+                        limit
+                    )
+                ));
+            }
+            Request::GetConfig(name) => {
+                let Version { id, order } =
+                    &self.configs.get(&name).ok_or_else(|| missing("configuration", &name))?.latest;
+                return Ok(json!({"id": id, "text": order.text}));
+            }
+            Request::Tag(name, mut tags) => {
+                let mut report =
+                    self.agents.get(&name).ok_or_else(|| missing("agent", &name))?.report.clone();
+                report.tags.append(&mut tags);
+                report.tags.retain(|_, value| !value.is_empty());
+                self.put(report)?;
+            }
+            Request::Retire(name) => self.remove(&name).ok_or_else(|| missing("agent", &name))?,
+            Request::SetConfig(name, _)
+                if self.configs.len() >= CONFIGS_MAX && !self.configs.contains_key(&name) =>
+            {
+                return Err(Refusal::OverLimit(format!(
+                    "the tenant has {CONFIGS_MAX} configurations for agents: delete one first"
+                )));
+            }
+            Request::SetConfig(name, order) => {
+                self.last_version += 1;
+                let (id, before) = (format!("{name}@{}", self.last_version), self.configs.remove(&name));
+                self.changed.insert(format!("configs/{name}"));
+                self.configs.insert(name, Rollout::new(Version { id: id.clone(), order }, before, now_ms));
+                return Ok(json!({"id": id}));
+            }
+            Request::Clear => {
+                self.agents.keys().cloned().collect::<Vec<_>>().iter().for_each(|name| _ = self.remove(name));
+                self.changed
+                    .extend(std::mem::take(&mut self.configs).keys().map(|name| format!("configs/{name}")));
+            }
+            Request::DeleteConfig(name) => {
+                self.configs.remove(&name).ok_or_else(|| missing("configuration", &name))?;
+                self.changed.insert(format!("configs/{name}"));
+            }
+        }
+        Ok(json!({}))
+    }
+
+    fn put(&mut self, report: AgentReport) -> Result<(), Refusal> {
+        let (key, row, before) = (
+            format!("agents/{}", report.heartbeat.name),
+            row_of(&report),
+            self.agents.get(&report.heartbeat.name),
+        );
+        let bytes = key.len() + row.len() + json!(report).to_string().len() / 16;
+        let all_bytes = self.bytes + bytes - before.map_or(0, |before| before.bytes);
+        // Those that are there have room to grow: they must not look silent because others have come.
+        if all_bytes > if before.is_some() { BYTES_MAX } else { BYTES_MAX / 8 * 7 } {
+            return Err(Refusal::OverLimit(
+                "the inventory of this tenant is full: retire agents, or give them fewer labels".into(),
+            ));
+        }
+        self.changed.extend(before.is_none_or(|before| row_of(&before.report) != row).then_some(key));
+        let agent = self.agents.entry(report.heartbeat.name.clone()).or_default();
+        if agent.report.heartbeat.boot_id != report.heartbeat.boot_id {
+            agent.former_boot_id = Some(agent.report.heartbeat.boot_id.clone());
+        }
+        (agent.report, agent.bytes, self.bytes) = (report, bytes, all_bytes);
+        Ok(())
+    }
+
+    fn remove(&mut self, name: &str) -> Option<()> {
+        self.bytes -= self.agents.remove(name)?.bytes;
+        self.changed.insert(format!("agents/{name}"));
+        Some(())
+    }
+
+    fn hear(
+        &mut self,
+        mut heartbeat: Heartbeat,
+        agents_max: u64,
+        now_ms: i64,
+    ) -> Result<HeartbeatAnswer, Refusal> {
+        if heartbeat.retires {
+            self.remove(&heartbeat.name);
+            return Ok(HeartbeatAnswer { now_ms, offer: None });
+        }
+        let known = self.agents.get(&heartbeat.name);
+        if known.is_none() && self.agents.len() as u64 >= agents_max {
+            return Err(Refusal::OverLimit(format!(
+                "the tenant has {agents_max} agents (tenant setting hosts_max): retire some"
+            )));
+        }
+        if known.is_some_and(|known| known.former_boot_id.as_ref() == Some(&heartbeat.boot_id)) {
+            heartbeat.problems.push("two hosts have this name: set agent.instance on one of them".into());
+        }
+        let tags = known.map(|known| known.report.tags.clone()).unwrap_or_default();
+        let mut report =
+            AgentReport { heartbeat, tags, last_seen_ms: now_ms, is_silent: false, offered: None };
+        // The longest selector wins, then the first name.
+        let versions = self.configs.values().rev().filter_map(|rollout| rollout.version_for(&report));
+        let offer =
+            versions.max_by_key(|version| version.order.selector.len()).map(|version| version.offer(&report));
+        report.offered = offer.as_ref().map(|offer| offer.id.clone());
+        for (name, rollout) in &mut self.configs {
+            self.changed.extend(rollout.note_offer(&report, now_ms).then(|| format!("configs/{name}")));
+        }
+        self.put(report).map(|()| HeartbeatAnswer { now_ms, offer })
+    }
+
+    fn report(&self, is_wanted: impl Fn(&AgentReport) -> bool, limit: usize) -> FleetReport {
+        let all = || self.agents.values().map(|agent| &agent.report);
+        let mut agents: Vec<_> = all().filter(|agent| is_wanted(agent)).collect();
+        agents.sort_by_key(|agent| {
+            (!agent.is_silent, agent.heartbeat.problems.is_empty(), agent.heartbeat.refused.is_none())
+        });
+        FleetReport {
+            total: agents.len(),
+            silent: agents.iter().filter(|agent| agent.is_silent).count(),
+            agents: agents.into_iter().take(limit).cloned().collect(),
+            configs: self.configs.values().map(|rollout| rollout.report(all())).collect(),
+        }
+    }
+
+    /// Notices who is silent, and moves rollouts on.
+    pub(super) fn advance(&mut self, now_ms: i64) {
+        let mut forgotten = Vec::new();
+        for (name, Agent { report, .. }) in &mut self.agents {
+            let silent_ms = now_ms - report.last_seen_ms;
+            if silent_ms > 2 * i64::from(report.heartbeat.interval_ms)
+                && !std::mem::replace(&mut report.is_silent, true)
+            {
+                self.changed.insert(format!("agents/{name}"));
+            }
+            forgotten.extend((silent_ms > FORGOTTEN_AFTER_MS).then(|| name.clone()));
+        }
+        forgotten.iter().for_each(|name| _ = self.remove(name));
+        for (name, rollout) in &mut self.configs {
+            self.changed.extend(
+                rollout
+                    .advance(self.agents.values().map(|agent| &agent.report), now_ms)
+                    .then(|| format!("configs/{name}")),
+            );
+        }
+    }
+
+    /// The series of all agents, also of the silent ones, and stale markers for those that are gone since the last call.
+    pub(super) fn samples(&mut self) -> Vec<(Labels, f64)> {
+        let mut samples = Vec::new();
+        for Agent { report: AgentReport { heartbeat, tags, last_seen_ms, is_silent, .. }, .. } in
+            self.agents.values()
+        {
+            let mut labels = LabelsBuilder::new();
+            heartbeat.labels.iter().chain(tags).for_each(|(name, value)| _ = labels.set(name, value));
+            labels.set("instance", &heartbeat.name).set("job", "saturn-agent");
+            samples.push((
+                labels.set(METRIC_NAME, "saturn_agent_last_seen_timestamp_seconds").build(),
+                (last_seen_ms / 1000) as f64,
+            ));
+            if !is_silent && !heartbeat.facts.is_empty() {
+                samples.push((
+                    labels.set(METRIC_NAME, "saturn_agent_clock_offset_seconds").build(),
+                    heartbeat.clock_offset_ms as f64 / 1000.0,
+                ));
+                for (name, value) in ["version", "os", "kernel", "arch"]
+                    .iter()
+                    .filter_map(|name| heartbeat.facts.get_key_value(*name))
+                {
+                    labels.set(name, value);
+                }
+                samples.push((labels.set(METRIC_NAME, "saturn_agent_info").build(), 1.0));
+            }
+        }
+        let before = std::mem::replace(
+            &mut self.written_series,
+            samples.iter().map(|(labels, _)| labels.clone()).collect(),
+        );
+        samples.extend(
+            before
+                .difference(&self.written_series)
+                .map(|labels| (labels.clone(), f64::from_bits(STALE_NAN_BITS))),
+        );
+        samples
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_proto::fleet::RefusedConfig;
+
+    use super::*;
+
+    fn heartbeat(number: usize) -> Heartbeat {
+        Heartbeat {
+            name: format!("h{number}"),
+            interval_ms: INTERVAL_MS,
+            takes_config: true,
+            ..Heartbeat::default()
+        }
+    }
+
+    /// Rolls out a version that agents keep for as long as fewer than `tolerated` have it. Returns how many ran it in each minute.
+    fn roll_out(inventory: &mut Inventory, agents: &mut [Heartbeat], tolerated: usize) -> Vec<usize> {
+        let order = Order {
+            text: "t".into(),
+            selector: Pairs::new(),
+            by: "me".into(),
+            step_ms: 120_000,
+            is_at_once: false,
+        };
+        let id = inventory.answer(Request::SetConfig("c".into(), order), 0, 0).expect("room")["id"]
+            .as_str()
+            .map(str::to_owned);
+        let (mut counts, mut takers) = (Vec::new(), 0);
+        for now_ms in (0..10).map(|minute| minute * 60_000) {
+            for agent in agents.iter_mut() {
+                let offer = inventory.hear(agent.clone(), 1000, now_ms).expect("room").offer;
+                let Some(offer) = offer.filter(|offer| !offer.text.is_empty()) else { continue };
+                takers += 1;
+                if takers > tolerated && Some(&offer.id) == id.as_ref() {
+                    agent.refused = Some(RefusedConfig { id: offer.id, reason: "no".into() });
+                } else {
+                    agent.running = Some(offer.id);
+                }
+            }
+            inventory.advance(now_ms);
+            counts.push(agents.iter().filter(|agent| agent.running == id).count());
+        }
+        counts.dedup();
+        counts
+    }
+
+    #[test]
+    fn a_good_version_reaches_all_in_steps_and_a_bad_one_is_taken_back() {
+        let (mut inventory, mut agents) =
+            (Inventory::default(), (0..1000).map(heartbeat).collect::<Vec<_>>());
+        let counts = roll_out(&mut inventory, &mut agents, 1000);
+        assert!(matches!(counts[..], [1, 3..25, 70..130, 1000]), "{counts:?}");
+        assert_eq!(roll_out(&mut inventory, &mut agents, 2), [1, 2, 0]);
+        assert!(agents.iter().all(|agent| agent.running.as_deref() == Some("c@1")));
+        let report = &inventory.report(|_| true, 0).configs[0];
+        assert!(report.state == "stopped" && report.failed < 25, "{report:?}");
+    }
+
+    #[test]
+    fn the_next_owner_knows_who_is_silent_for_a_week() {
+        let (mut first, mut next) = <(Inventory, Inventory)>::default();
+        for (number, now_ms) in [(0, 5000), (1, 200_000)] {
+            first.hear(heartbeat(number), 2, now_ms).expect("room");
+        }
+        assert!(first.hear(heartbeat(2), 2, 0).is_err());
+        first.advance(200_000);
+        first.take_changes().iter().for_each(|(key, row)| {
+            next.load(key, row.as_ref().expect("new").as_bytes(), 900_000).expect("valid")
+        });
+        assert_eq!(next.samples().iter().map(|(_, seconds)| *seconds).collect::<Vec<_>>(), [5.0, 900.0]);
+        next.hear(heartbeat(1), 2, FORGOTTEN_AFTER_MS).expect("known");
+        next.advance(FORGOTTEN_AFTER_MS + 6000);
+        assert_eq!(next.take_changes(), [("agents/h0".to_owned(), None)]);
+        assert_eq!(next.samples()[1].1.to_bits(), STALE_NAN_BITS);
+    }
+}

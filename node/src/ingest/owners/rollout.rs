@@ -1,0 +1,163 @@
+//! One remote configuration on its way to the agents: first one, then more and more, for as long as nearly all of them keep it. No IO.
+
+use std::collections::BTreeMap;
+
+use saturn_proto::fleet::{AgentReport, ConfigReport, Offer};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Of the agents, besides the first one.
+const PERCENTS: [u64; 4] = [0, 1, 10, 100];
+
+/// What an operator asks for.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Order {
+    pub(crate) text: String,
+    pub(crate) selector: BTreeMap<String, String>,
+    pub(crate) by: String,
+    pub(crate) step_ms: i64,
+    pub(crate) is_at_once: bool,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Version {
+    pub(super) id: String,
+    pub(super) order: Order,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+enum State {
+    Rolling { step: usize, since_ms: i64 },
+    Done,
+    Stopped(String),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Rollout {
+    pub(super) latest: Version,
+    /// The last one that reached all agents. Those run it whom the latest has not reached.
+    proven: Option<Version>,
+    state: State,
+    /// The first agent that it is for and that was heard of.
+    canary: Option<String>,
+}
+
+/// Whether an agent has these as its name (`instance`), tags, labels or facts.
+pub(super) fn selects(selector: &BTreeMap<String, String>, agent: &AgentReport) -> bool {
+    let get = |name: &String| {
+        [&agent.tags, &agent.heartbeat.labels, &agent.heartbeat.facts]
+            .into_iter()
+            .find_map(|known| known.get(name))
+    };
+    selector.iter().all(|(name, value)| {
+        if name == "instance" { agent.heartbeat.name == *value } else { get(name) == Some(value) }
+    })
+}
+
+impl Version {
+    fn is_for(&self, agent: &AgentReport) -> bool {
+        agent.heartbeat.takes_config && selects(&self.order.selector, agent)
+    }
+
+    fn runs_on(&self, agent: &AgentReport) -> bool {
+        agent.heartbeat.running.as_ref() == Some(&self.id)
+    }
+
+    /// Why it has failed on an agent, if it has.
+    fn failure<'a>(&self, agent: &'a AgentReport) -> Option<&'a str> {
+        let refusal = agent.heartbeat.refused.as_ref().filter(|refused| refused.id == self.id);
+        refusal
+            .map(|refused| &refused.reason[..])
+            .or((agent.is_silent && agent.offered.as_ref() == Some(&self.id)).then_some("it fell silent"))
+    }
+
+    pub(super) fn offer(&self, agent: &AgentReport) -> Offer {
+        let is_known = self.runs_on(agent) || self.failure(agent).is_some();
+        Offer { id: self.id.clone(), text: if is_known { String::new() } else { self.order.text.clone() } }
+    }
+}
+
+impl Rollout {
+    pub(super) fn new(latest: Version, before: Option<Self>, now_ms: i64) -> Self {
+        let step = if latest.order.is_at_once { PERCENTS.len() - 1 } else { 0 };
+        let proven = before
+            .and_then(|before| if before.state == State::Done { Some(before.latest) } else { before.proven });
+        Self { latest, proven, state: State::Rolling { step, since_ms: now_ms }, canary: None }
+    }
+
+    pub(super) fn version_for(&self, agent: &AgentReport) -> Option<&Version> {
+        let name = &agent.heartbeat.name;
+        let is_reached = match self.state {
+            State::Done => return Some(&self.latest).filter(|latest| latest.is_for(agent)),
+            State::Stopped(_) => false,
+            State::Rolling { step, .. } => {
+                self.canary.as_ref().is_none_or(|canary| canary == name)
+                    || xxh3_64(format!("{name} {}", self.latest.id).as_bytes()) % 100 < PERCENTS[step]
+            }
+        };
+        is_reached
+            .then_some(&self.latest)
+            .into_iter()
+            .chain(&self.proven)
+            .find(|version| version.is_for(agent))
+    }
+
+    /// Notes what an agent was offered. Returns whether that has changed something.
+    pub(super) fn note_offer(&mut self, agent: &AgentReport, now_ms: i64) -> bool {
+        let (State::Rolling { since_ms, .. }, None) = (&mut self.state, &self.canary) else { return false };
+        if agent.offered.as_ref() == Some(&self.latest.id) {
+            (self.canary, *since_ms) = (Some(agent.heartbeat.name.clone()), now_ms);
+        }
+        self.canary.is_some()
+    }
+
+    /// Stops if it has failed on over 1 % of its agents, or takes the next step. Returns whether that has changed something.
+    pub(super) fn advance<'a>(&mut self, agents: impl Iterator<Item = &'a AgentReport>, now_ms: i64) -> bool {
+        let (State::Rolling { step, since_ms }, latest) = (self.state.clone(), &self.latest) else {
+            return false;
+        };
+        let reached: Vec<_> = agents.filter(|agent| agent.offered.as_ref() == Some(&latest.id)).collect();
+        let failures: Vec<_> = reached
+            .iter()
+            .filter_map(|agent| Some((&agent.heartbeat.name, latest.failure(agent)?)))
+            .collect();
+        let kept =
+            reached.iter().filter(|agent| latest.runs_on(agent) && !agent.heartbeat.is_on_probation).count();
+        self.state = match failures.first() {
+            Some((name, reason)) if 100 * failures.len() > reached.len() => {
+                State::Stopped(format!("{name}: {reason}"))
+            }
+            _ if now_ms - since_ms < latest.order.step_ms => return false,
+            // The canary was retired, or is no longer selected.
+            _ if reached.is_empty() => return self.canary.take().is_some(),
+            _ if 10 * kept < 9 * reached.len() => return false,
+            _ if step + 1 < PERCENTS.len() => State::Rolling { step: step + 1, since_ms: now_ms },
+            _ => State::Done,
+        };
+        true
+    }
+
+    pub(super) fn report<'a>(&self, agents: impl Iterator<Item = &'a AgentReport>) -> ConfigReport {
+        let (latest, mut reason) = (&self.latest, None);
+        let state = match &self.state {
+            State::Rolling { step: 0, .. } => "1 agent".to_owned(),
+            State::Rolling { step, .. } => format!("{} %", PERCENTS[*step]),
+            State::Done => "done".to_owned(),
+            State::Stopped(why) => {
+                reason = Some(why.clone());
+                "stopped".to_owned()
+            }
+        };
+        let agents: Vec<_> = agents.filter(|agent| latest.is_for(agent)).collect();
+        ConfigReport {
+            id: latest.id.clone(),
+            selector: latest.order.selector.clone(),
+            by: latest.order.by.clone(),
+            state,
+            reason,
+            agents: agents.len(),
+            running: agents.iter().filter(|agent| latest.runs_on(agent)).count(),
+            failed: agents.iter().filter(|agent| latest.failure(agent).is_some()).count(),
+        }
+    }
+}

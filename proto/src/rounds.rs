@@ -1,0 +1,369 @@
+//! Rounds: all values of one source at one time, apart from the names of their series.
+//!
+//! The agent takes, spools and sends rounds. `dictionary.rs` has the names, `row.rs` the bytes of the values, and `remote_write.rs` turns
+//! rounds into requests for any receiver. `docs/data-format.md` has the byte tables.
+
+mod dictionary;
+mod reader;
+mod remote_write;
+mod row;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+pub use dictionary::{Dictionary, Series};
+use reader::{Reader, put_bytes};
+pub use remote_write::{remote_write_1, remote_write_2};
+use saturn_model::{Exemplar, Histogram, Labels, append_label_pair};
+
+use crate::senders::points::{DecodeError, Kind, Point, Points, Value};
+
+/// The value of a series that has no sample in a round: a NaN that no calculation makes.
+pub const ABSENT: f64 = f64::from_bits(0x7ff0_0000_0000_0003);
+/// Where nodes take rows, and their content type.
+pub const ROWS_PATH: &str = "/api/v1/agent/rows";
+/// See [`ROWS_PATH`].
+pub const ROWS_TYPE: &str = "application/vnd.saturn.rows.v1";
+
+/// What a request of rows consists of.
+const LASTING_DICTIONARY: u8 = 1;
+const PASSING_DICTIONARY: u8 = 2;
+const ROW: u8 = 3;
+
+/// See the module's description.
+#[derive(Clone, Debug)]
+pub struct Round {
+    /// Rounds of one source stay in their order.
+    pub source: u64,
+    /// The series.
+    pub dictionary: Arc<Dictionary>,
+    /// When it was taken, in Unix milliseconds.
+    pub time_ms: i64,
+    /// One for each series; of a histogram, its sum.
+    pub values: Vec<f64>,
+    /// By the place of their series, ascending.
+    pub details: Vec<(usize, Detail)>,
+    /// Whether more rounds of these series follow on a schedule.
+    pub is_regular: bool,
+    /// Whether the metadata of the series is sent with it.
+    pub is_described: bool,
+}
+
+/// What few samples have.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Detail {
+    /// Instead of the time of the round.
+    pub time_ms: Option<i64>,
+    /// Since when it counts; 0 if that is not known.
+    pub start_ms: i64,
+    /// Instead of the value.
+    pub histogram: Option<Arc<Histogram>>,
+    /// Single observations behind it.
+    pub exemplars: Vec<Exemplar>,
+}
+
+fn is_absent(value: f64) -> bool {
+    value.to_bits() == ABSENT.to_bits()
+}
+
+impl Round {
+    /// A regular round of plain numbers.
+    pub fn new(source: u64, dictionary: Arc<Dictionary>, time_ms: i64, values: Vec<f64>) -> Self {
+        Self {
+            source,
+            dictionary,
+            time_ms,
+            values,
+            details: Vec::new(),
+            is_regular: true,
+            is_described: false,
+        }
+    }
+
+    /// A regular round of these points.
+    pub fn of_points(source: u64, time_ms: i64, points: impl IntoIterator<Item = (Series, Point)>) -> Self {
+        let (mut all, mut values, mut details) = (Vec::new(), Vec::new(), Vec::new());
+        for (series, point) in points {
+            values.push(point.value.as_ref().map_or(ABSENT, Value::sum));
+            let detail = Detail {
+                time_ms: Some(point.time_ms).filter(|own| *own != time_ms),
+                start_ms: point.start_ms,
+                histogram: if let Some(Value::Histogram(histogram)) = point.value {
+                    Some(histogram)
+                } else {
+                    None
+                },
+                exemplars: point.exemplars,
+            };
+            if detail != Detail::default() {
+                details.push((all.len(), detail));
+            }
+            all.push(series);
+        }
+        Self { details, ..Self::new(source, Arc::new(Dictionary::new(all)), time_ms, values) }
+    }
+
+    /// How many series have a sample.
+    pub fn samples(&self) -> usize {
+        self.values.iter().filter(|value| !is_absent(**value)).count()
+    }
+
+    fn detail(&self, at: usize) -> Option<&Detail> {
+        self.details.binary_search_by_key(&at, |(at, _)| *at).ok().map(|found| &self.details[found].1)
+    }
+
+    /// What it says of the series at some place.
+    pub fn point(&self, at: usize) -> Point {
+        let Detail { time_ms, start_ms, histogram, exemplars } = self.detail(at).cloned().unwrap_or_default();
+        let number = self.values[at];
+        let value = (!is_absent(number)).then(|| histogram.map_or(Value::Float(number), Value::Histogram));
+        let kind = if start_ms == 0 { Kind::Plain } else { Kind::Total };
+        Point { time_ms: time_ms.unwrap_or(self.time_ms), start_ms, value, kind, exemplars }
+    }
+
+    /// The samples at some places, which `dictionary` names.
+    #[must_use]
+    pub fn part(&self, dictionary: Arc<Dictionary>, places: impl Iterator<Item = usize> + Clone) -> Self {
+        let values = places.clone().map(|at| self.values[at]).collect();
+        let details = places.enumerate().filter_map(|(new, old)| Some((new, self.detail(old)?.clone())));
+        Self { dictionary, values, details: details.collect(), ..*self }
+    }
+
+    /// The same with a dictionary that is made for this one time.
+    #[must_use]
+    pub fn only(&self, places: impl Iterator<Item = usize> + Clone) -> Self {
+        let dictionary = Dictionary::new(places.clone().map(|at| self.dictionary.series(at)).collect());
+        Self { is_regular: false, ..self.part(Arc::new(dictionary), places) }
+    }
+
+    fn add_to(&self, points: &mut Points) -> Result<(), DecodeError> {
+        let mut labels = String::new();
+        for at in 0..self.values.len() {
+            labels.clear();
+            self.dictionary.labels(at).for_each(|(name, value)| append_label_pair(&mut labels, name, value));
+            points.push_encoded(&labels, self.point(at))?;
+        }
+        for metadata in self.dictionary.metadata().take_while(|_| self.is_described) {
+            points.charge(metadata.size_bytes())?;
+            points.metadata.insert(metadata.metric.clone(), metadata.clone());
+        }
+        Ok(())
+    }
+}
+
+/// The dictionaries that a receiver remembers.
+pub trait KnownDictionaries {
+    /// The one with this id.
+    fn get(&self, id: u128) -> Option<Arc<Dictionary>>;
+    /// Remembers one, which takes about so much memory.
+    fn keep(&self, dictionary: &Arc<Dictionary>, bytes: usize);
+}
+
+/// A receiver that remembers none.
+impl KnownDictionaries for () {
+    fn get(&self, _: u128) -> Option<Arc<Dictionary>> {
+        None
+    }
+
+    fn keep(&self, _: &Arc<Dictionary>, _: usize) {}
+}
+
+/// A request of rows. It has the dictionaries that the receiver misses, and those that come only once.
+pub fn rows(rounds: &[Round], is_missing: impl Fn(u128) -> bool) -> Vec<u8> {
+    let mut out = Vec::new();
+    let mut latest: HashMap<u128, &[f64]> = HashMap::new();
+    for round in rounds {
+        let id = round.dictionary.id();
+        let before = latest.insert(id, &round.values);
+        if before.is_none() && (!round.is_regular || is_missing(id)) {
+            out.push(if round.is_regular { LASTING_DICTIONARY } else { PASSING_DICTIONARY });
+            put_bytes(&mut out, &round.dictionary.to_bytes());
+        }
+        out.push(ROW);
+        put_bytes(&mut out, &[&id.to_le_bytes()[..], &round.row(before.unwrap_or_default())].concat());
+    }
+    out
+}
+
+/// Adds what a request of rows says, unless dictionaries are missing. Returns the ids of those.
+///
+/// # Errors
+/// If it is malformed or becomes too large.
+pub fn read_rows(
+    body: &[u8],
+    known: &dyn KnownDictionaries,
+    points: &mut Points,
+) -> Result<HashSet<u128>, DecodeError> {
+    let (mut reader, mut missing) = (Reader::new(body), HashSet::new());
+    let mut latest: HashMap<u128, (Arc<Dictionary>, Vec<f64>)> = HashMap::new();
+    while !reader.is_empty() {
+        let ([kind], bytes) = (reader.array()?, reader.bytes()?);
+        if let (ROW, Some((id, row))) = (kind, bytes.split_first_chunk()) {
+            let id = u128::from_le_bytes(*id);
+            points.charge(bytes.len() * size_of::<f64>())?;
+            let Some((dictionary, before)) =
+                latest.remove(&id).or_else(|| Some((known.get(id)?, Vec::new())))
+            else {
+                missing.insert(id);
+                continue;
+            };
+            let round = Round::of_row(dictionary, row, &before)?;
+            round.add_to(points)?;
+            latest.insert(id, (round.dictionary, round.values));
+        } else if kind == LASTING_DICTIONARY || kind == PASSING_DICTIONARY {
+            let size = Dictionary::size_bytes(bytes)?;
+            points.charge(size)?;
+            let dictionary = Arc::new(Dictionary::from_bytes(bytes)?);
+            if kind == LASTING_DICTIONARY {
+                known.keep(&dictionary, size);
+            }
+            latest.insert(dictionary.id(), (dictionary, Vec::new()));
+        } else {
+            return Err(reader.malformed("neither a row nor a dictionary").into());
+        }
+    }
+    Ok(missing)
+}
+
+/// Each of the points with its series.
+pub fn series_of(points: &Points) -> impl Iterator<Item = (Series, Point)> {
+    let described: HashMap<_, _> =
+        points.metadata.iter().map(|(name, one)| (name.as_str(), Arc::new(one.clone()))).collect();
+    points.iter().filter_map(move |(labels, point)| {
+        let labels = Labels::from_encoded(labels).ok()?;
+        let families =
+            ["", "_total", "_bucket", "_sum", "_count"].map(|end| labels.metric_name().strip_suffix(end));
+        let metadata = families.into_iter().find_map(|family| described.get(family?)).cloned();
+        Some((Series { metadata, ..Series::new(labels) }, point.clone()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use saturn_model::{Buckets, Memory, MetricMetadata, MetricType, STALE_NAN_BITS, TimestampMs};
+
+    use super::*;
+    use crate::senders::Format;
+
+    fn room() -> Points {
+        Points::new(Arc::default(), 0, (1 << 24, Memory::unlimited().take_nothing()))
+    }
+
+    fn labels(at: usize) -> Labels {
+        let number = at.to_string();
+        Labels::from_pairs([("__name__", "m"), ("A", &number), ("job", "j"), ("z", &number)]).expect("valid")
+    }
+
+    /// `kind` chooses the detail of a sample.
+    fn round(time_ms: i64, samples: &[(f64, u8)]) -> Round {
+        let metadata = MetricMetadata {
+            metric: "m".into(),
+            kind: MetricType::Counter,
+            help: "h".into(),
+            unit: String::new(),
+        };
+        let points = samples.iter().enumerate().map(|(at, (value, kind))| {
+            let mut point = Point::float(time_ms, *value);
+            match kind {
+                0 => point.time_ms -= 7,
+                1 => point.start_ms = 5,
+                2 => point.value = None,
+                3 => point.exemplars.push(Exemplar {
+                    timestamp: TimestampMs(3),
+                    value: 1.5,
+                    labels: labels(9),
+                }),
+                4 => {
+                    let positive = Buckets::from_indexed([(3, 2.0)]);
+                    point.value = Some(Value::Histogram(Arc::new(Histogram {
+                        count: 2.0,
+                        sum: 9.0,
+                        positive,
+                        ..Histogram::default()
+                    })));
+                }
+                _ => {}
+            }
+            (Series { metadata: Some(Arc::new(metadata.clone())), ..Series::new(labels(at)) }, point)
+        });
+        Round { is_described: true, ..Round::of_points(1, time_ms, points) }
+    }
+
+    /// All samples and exemplars, in an order that does not depend on the protocol.
+    fn lines(points: &Points, start_ms: fn(&Point) -> i64) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (labels, point) in points.iter() {
+            let sample = |value: &Value| {
+                format!("{labels} {} {} {value:?} {}", point.time_ms, start_ms(point), value.sum().to_bits())
+            };
+            lines.extend(point.value.iter().map(sample));
+            lines.extend(point.exemplars.iter().map(|exemplar| format!("{labels} {exemplar:?}")));
+        }
+        lines.sort();
+        lines
+    }
+
+    fn value() -> impl Strategy<Value = f64> {
+        prop_oneof![
+            any::<u64>().prop_map(f64::from_bits),
+            any::<i64>().prop_map(|whole| whole as f64),
+            any::<i32>().prop_map(|hundredths| f64::from(hundredths) / 100.0),
+            prop::sample::select(vec![0.0, -0.0, 1.0, f64::INFINITY, f64::from_bits(STALE_NAN_BITS)]),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn all_protocols_carry_the_same_bits(samples in prop::collection::vec(prop::collection::vec((value(), 0..12_u8), 8..11), 1..6)) {
+            let rounds: Vec<_> = (100..).zip(&samples).map(|(time, samples)| round(time, samples)).collect();
+            let (mut expected, mut rows, mut first, mut second) = (room(), room(), room(), room());
+            rounds.iter().try_for_each(|round| round.add_to(&mut expected))?;
+            let body = super::rows(&rounds, |_| true);
+            prop_assert!(read_rows(&body, &(), &mut rows)?.is_empty());
+            Format::RemoteWrite.decode(&remote_write_1(&rounds), &mut first)?;
+            Format::RemoteWrite2.decode(&remote_write_2(&rounds), &mut second)?;
+            prop_assert_eq!(lines(&first, |_| 0), lines(&expected, |_| 0));
+            for points in [&rows, &second] {
+                prop_assert_eq!(lines(points, |point| point.start_ms), lines(&expected, |point| point.start_ms));
+            }
+            for points in [rows, first, second] {
+                prop_assert_eq!((points.refusals.count, &points.metadata["m"].help[..]), (0, "h"));
+            }
+        }
+
+        #[test]
+        fn damaged_rows_are_read_or_refused(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+            let mut body = rows(&[round(9, &[(1.0, 0), (0.1, 1), (2.0, 3), (3.0, 4)])], |_| true);
+            *at.get_mut(&mut body) = byte;
+            let _ = read_rows(&body, &(), &mut room());
+        }
+    }
+
+    #[test]
+    fn a_row_has_the_documented_bytes_and_an_unchanged_value_costs_a_bit() {
+        let round = round(1, &[(3.0, 9), (0.0, 9), (0.01, 9)]);
+        assert_eq!(round.row(&[]), [2, 1, 0b101, 24, 81]);
+        assert_eq!(round.row(&round.values), [2, 1, 0]);
+    }
+
+    #[test]
+    fn targets_that_share_entries_keep_their_own_labels() {
+        let mut pool = HashSet::new();
+        let rounds = [("instance", "0"), ("instance", "b"), ("zone", "c")].map(|(name, value)| {
+            let series = [0, 1].map(|at| Series::new(labels(at).to_builder().set(name, value).build()));
+            Round::new(1, Dictionary::sharing(series.into(), &mut pool).into(), 1, vec![1.0, 2.0])
+        });
+        let (mut first, mut second) = (room(), room());
+        Format::RemoteWrite.decode(&remote_write_1(&rounds), &mut first).expect("valid");
+        Format::RemoteWrite2.decode(&remote_write_2(&rounds), &mut second).expect("valid");
+        assert_eq!((pool.len(), lines(&second, |_| 0)), (2, lines(&first, |_| 0)));
+    }
+
+    #[test]
+    fn missing_dictionaries_are_named() {
+        let rounds = [round(1, &[(3.0, 9)])];
+        let body = rows(&rounds, |_| false);
+        assert_eq!(read_rows(&body, &(), &mut room()).expect("valid"), [rounds[0].dictionary.id()].into());
+    }
+}

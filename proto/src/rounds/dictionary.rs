@@ -1,0 +1,161 @@
+//! The series of a round. Labels that all of them have are held once, so that the rest can be shared between targets of one kind.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use saturn_model::{Labels, MetricMetadata, MetricType};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::reader::{Reader, put_bytes};
+use crate::WireError;
+use crate::varint::put_varint;
+
+/// Flags of a series.
+const TRACKED: u8 = 1;
+const NEW_METADATA: u8 = 2;
+const SAME_METADATA: u8 = 4;
+/// Memory of a series without its texts, roughly.
+const SERIES_BYTES: usize = 160;
+
+/// One entry of a dictionary.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Series {
+    /// With the name of the metric.
+    pub labels: Labels,
+    /// What is known about the metric.
+    pub metadata: Option<Arc<MetricMetadata>>,
+    /// Whether it gets a stale marker when it vanishes.
+    pub is_tracked: bool,
+}
+
+impl Series {
+    /// One that is tracked, without metadata.
+    pub fn new(labels: Labels) -> Self {
+        Self { labels, metadata: None, is_tracked: true }
+    }
+}
+
+/// See the module's description.
+#[derive(Debug)]
+pub struct Dictionary {
+    id: u128,
+    pub(super) common: Labels,
+    /// Without the common labels.
+    pub(super) entries: Box<[Arc<Series>]>,
+}
+
+impl Dictionary {
+    /// Of these series, in their order.
+    pub fn new(series: Vec<Series>) -> Self {
+        Self::sharing(series, &mut HashSet::new())
+    }
+
+    /// The same, with entries from a pool where it has equal ones. The others are added to it.
+    pub fn sharing(series: Vec<Series>, pool: &mut HashSet<Arc<Series>>) -> Self {
+        let first = series.first().map(|first| first.labels.clone()).unwrap_or_default();
+        let is_common =
+            |(name, value): &(&str, &str)| series.iter().all(|one| one.labels.get(name) == Some(value));
+        let common: Vec<_> = first.iter().filter(is_common).collect();
+        let entries = series.into_iter().map(|one| {
+            let own = Labels::from_pairs(one.labels.iter().filter(|pair| !common.contains(pair)));
+            let entry = Series { labels: own.expect("a part of valid labels is valid"), ..one };
+            pool.get(&entry).cloned().unwrap_or_else(|| {
+                let entry = Arc::new(entry);
+                pool.insert(Arc::clone(&entry));
+                entry
+            })
+        });
+        let entries = entries.collect();
+        let unnamed = Self {
+            id: 0,
+            entries,
+            common: Labels::from_pairs(common).expect("a part of valid labels is valid"),
+        };
+        Self { id: xxh3_128(&unnamed.to_bytes()), ..unnamed }
+    }
+
+    /// The hash of its bytes.
+    pub fn id(&self) -> u128 {
+        self.id
+    }
+
+    /// All labels of the series at some place, sorted.
+    pub(super) fn labels(&self, at: usize) -> impl Iterator<Item = (&str, &str)> {
+        let (mut own, mut common) =
+            (self.entries[at].labels.iter().peekable(), self.common.iter().peekable());
+        std::iter::from_fn(move || {
+            let Some((next, _)) = own.peek() else { return common.next() };
+            common.next_if(|(name, _)| name == next);
+            common.next_if(|(name, _)| name < next).or_else(|| own.next())
+        })
+    }
+
+    /// The series at some place, with all of its labels.
+    pub fn series(&self, at: usize) -> Series {
+        let labels = Labels::from_pairs(self.labels(at)).expect("each name comes once");
+        Series { labels, ..Series::clone(&self.entries[at]) }
+    }
+
+    /// All series.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = Series> {
+        (0..self.entries.len()).map(|at| self.series(at))
+    }
+
+    /// The metadata of each run of series.
+    pub(super) fn metadata(&self) -> impl Iterator<Item = &MetricMetadata> {
+        self.entries.chunk_by(|a, b| a.metadata == b.metadata).filter_map(|run| run[0].metadata.as_deref())
+    }
+
+    /// As it is stored and sent.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let (mut out, mut before) = (Vec::new(), &None);
+        put_varint(&mut out, self.entries.len() as u64);
+        put_bytes(&mut out, self.common.as_encoded().as_bytes());
+        for entry in &self.entries {
+            put_bytes(&mut out, entry.labels.as_encoded().as_bytes());
+            let flags = if entry.is_tracked { TRACKED } else { 0 };
+            match entry.metadata.as_deref() {
+                None => out.push(flags),
+                Some(_) if entry.metadata == *before => out.push(flags | SAME_METADATA),
+                Some(MetricMetadata { metric, kind, help, unit }) => {
+                    out.extend([flags | NEW_METADATA, kind.number()]);
+                    [metric, help, unit].iter().for_each(|text| put_bytes(&mut out, text.as_bytes()));
+                }
+            }
+            before = &entry.metadata;
+        }
+        out
+    }
+
+    /// About how much memory these bytes take once they are read.
+    pub(super) fn size_bytes(bytes: &[u8]) -> Result<usize, WireError> {
+        Ok(bytes.len() + (Reader::new(bytes).count()? + 1) * SERIES_BYTES)
+    }
+
+    /// Inverse of [`Self::to_bytes`].
+    ///
+    /// # Errors
+    /// If the bytes are damaged.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, WireError> {
+        let mut reader = Reader::new(bytes);
+        let (count, common) = (reader.count()?, reader.labels()?);
+        let (mut entries, mut metadata) = (Vec::new(), None);
+        for _ in 0..count {
+            let (labels, [flags]) = (reader.labels()?, reader.array()?);
+            if flags & NEW_METADATA != 0 {
+                let kind = MetricType::from_number(reader.number()?);
+                let [metric, help, unit] =
+                    [reader.text()?, reader.text()?, reader.text()?].map(str::to_owned);
+                metadata = Some(Arc::new(MetricMetadata { metric, kind, help, unit }));
+            } else if flags & SAME_METADATA == 0 {
+                metadata = None;
+            }
+            entries.push(Arc::new(Series {
+                labels,
+                metadata: metadata.clone(),
+                is_tracked: flags & TRACKED != 0,
+            }));
+        }
+        Ok(Self { id: xxh3_128(bytes), common, entries: entries.into() })
+    }
+}

@@ -1,0 +1,240 @@
+//! Rounds as requests of remote-write. The labels of a series are written once for all rounds in a row that have its dictionary.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use foldhash::{HashMap, HashMapExt as _};
+use prost::Message as _;
+use saturn_model::Exemplar;
+
+use super::dictionary::{Dictionary, Series};
+use super::{Round, is_absent};
+use crate::fields::{WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
+use crate::histogram::PbHistogram;
+use crate::notes::PbExemplar;
+use crate::remote_write::{put_bytes, put_metadata};
+use crate::varint::put_varint;
+
+/// Rounds of one source that follow each other with the same dictionary. So the samples of each series stay in their order.
+fn runs(rounds: &[Round]) -> Vec<Vec<&Round>> {
+    let (mut runs, mut latest): (Vec<Vec<&Round>>, _) = (Vec::new(), HashMap::<u64, usize>::new());
+    for round in rounds {
+        let goes_on =
+            |run: &&mut Vec<&Round>| round.is_regular && run[0].dictionary.id() == round.dictionary.id();
+        match latest.get(&round.source).map(|at| &mut runs[*at]).filter(goes_on) {
+            Some(run) => run.push(round),
+            None => {
+                latest.insert(round.source, runs.len());
+                runs.push(vec![round]);
+            }
+        }
+    }
+    runs
+}
+
+/// Appends a field whose content `fill` writes. Most are short enough for one byte of length.
+#[inline]
+fn put_message(out: &mut Vec<u8>, number: u64, fill: impl FnOnce(&mut Vec<u8>)) {
+    out.extend([(number << 3 | WIRE_BYTES) as u8, 0]);
+    let start = out.len();
+    fill(out);
+    match out.len() - start {
+        short @ ..0x80 => out[start - 1] = short as u8,
+        long => {
+            let mut len = Vec::new();
+            put_varint(&mut len, long as u64);
+            out.splice(start - 1..start, len);
+        }
+    }
+}
+
+#[inline]
+fn put_number(out: &mut Vec<u8>, number: u64, value: u64) {
+    if value != 0 {
+        put_varint(out, number << 3 | WIRE_VARINT);
+        put_varint(out, value);
+    }
+}
+
+#[inline]
+fn put_double(out: &mut Vec<u8>, number: u64, value: f64) {
+    if value.to_bits() != 0 {
+        put_varint(out, number << 3 | WIRE_FIXED64);
+        out.extend(value.to_le_bytes());
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Version {
+    First,
+    Second,
+}
+
+fn put_samples(out: &mut Vec<u8>, run: &[&Round], at: usize, version: Version) {
+    for round in run.iter().filter(|round| !is_absent(round.values[at])) {
+        let detail = round.detail(at);
+        let time_ms = detail.and_then(|detail| detail.time_ms).unwrap_or(round.time_ms);
+        let start_ms =
+            detail.filter(|_| version == Version::Second).map_or(0, |detail| detail.start_ms.cast_unsigned());
+        match detail.and_then(|detail| detail.histogram.as_ref()) {
+            Some(histogram) => put_message(out, if version == Version::First { 4 } else { 3 }, |out| {
+                out.extend(PbHistogram::from_model(time_ms, histogram).encode_to_vec());
+                put_number(out, 17, start_ms);
+            }),
+            None => put_message(out, 2, |out| {
+                put_double(out, 1, round.values[at]);
+                put_number(out, 2, time_ms.cast_unsigned());
+                put_number(out, 3, start_ms);
+            }),
+        }
+    }
+}
+
+fn exemplars<'a>(run: &[&'a Round], at: usize) -> impl Iterator<Item = &'a Exemplar> {
+    run.iter().filter_map(move |round| round.detail(at)).flat_map(|detail| &detail.exemplars)
+}
+
+/// The places of the series that have something to send.
+fn places(run: &[&Round]) -> impl Iterator<Item = usize> {
+    (0..run[0].values.len()).filter(|at| {
+        run.iter().any(|round| !is_absent(round.values[*at])) || exemplars(run, *at).next().is_some()
+    })
+}
+
+/// A `prometheus.WriteRequest`.
+pub fn remote_write_1(rounds: &[Round]) -> Vec<u8> {
+    let mut out = Vec::new();
+    for run in runs(rounds) {
+        let dictionary = &run[0].dictionary;
+        for at in places(&run) {
+            put_message(&mut out, 1, |out| {
+                for (name, value) in dictionary.labels(at) {
+                    put_message(out, 1, |out| {
+                        put_bytes(out, 1, name.as_bytes());
+                        put_bytes(out, 2, value.as_bytes());
+                    });
+                }
+                put_samples(out, &run, at, Version::First);
+                exemplars(&run, at).for_each(|one| put_bytes(out, 3, &PbExemplar::of(one).encode_to_vec()));
+            });
+        }
+        if run.iter().any(|round| round.is_described) {
+            dictionary.metadata().for_each(|metadata| put_metadata(&mut out, metadata));
+        }
+    }
+    out
+}
+
+/// The texts of a request of 2.0, and their numbers.
+#[derive(Default)]
+struct Symbols<'a> {
+    numbers: HashMap<&'a str, u32>,
+    out: Vec<u8>,
+    /// Targets of one kind share their entries, and differ in the values of their common labels. So the texts of an entry are looked up once
+    /// for each set of common names: by the number of that set, this says where they are in `references`.
+    entries: HashMap<(usize, *const Series), Range<usize>>,
+    references: Vec<Reference>,
+    common_names: HashMap<Vec<&'a str>, usize>,
+}
+
+#[derive(Clone, Copy)]
+enum Reference {
+    Symbol(u32),
+    /// The value of the common label at this place.
+    Common(u32),
+}
+
+/// Of a dictionary: the number of the set of its common names, and their values with the symbols of these.
+struct Common<'a>(usize, Vec<(&'a str, u64)>);
+
+impl<'a> Symbols<'a> {
+    fn number(&mut self, text: &'a str) -> u64 {
+        let next = self.numbers.len() as u32;
+        u64::from(*self.numbers.entry(text).or_insert_with(|| {
+            put_bytes(&mut self.out, 4, text.as_bytes());
+            next
+        }))
+    }
+
+    fn common(&mut self, dictionary: &'a Dictionary) -> Common<'a> {
+        let (names, values) =
+            dictionary.common.iter().map(|(name, value)| (name, (value, self.number(value)))).unzip();
+        let next = self.common_names.len();
+        Common(*self.common_names.entry(names).or_insert(next), values)
+    }
+
+    fn put_series(
+        &mut self,
+        out: &mut Vec<u8>,
+        dictionary: &'a Dictionary,
+        at: usize,
+        Common(names, values): &Common<'a>,
+    ) {
+        let key = (*names, Arc::as_ptr(&dictionary.entries[at]));
+        let range = self.entries.get(&key).cloned().unwrap_or_else(|| {
+            let start = self.references.len();
+            for (name, value) in dictionary.labels(at) {
+                let name = Reference::Symbol(self.number(name) as u32);
+                let value = match values.iter().position(|(common, _)| std::ptr::eq(*common, value)) {
+                    Some(place) => Reference::Common(place as u32),
+                    None => Reference::Symbol(self.number(value) as u32),
+                };
+                self.references.extend([name, value]);
+            }
+            self.entries.insert(key, start..self.references.len());
+            start..self.references.len()
+        });
+        put_message(out, 1, |out| {
+            for reference in &self.references[range] {
+                match *reference {
+                    Reference::Symbol(symbol) => put_varint(out, symbol.into()),
+                    Reference::Common(place) => put_varint(out, values[place as usize].1),
+                }
+            }
+        });
+    }
+
+    fn put_labels(&mut self, out: &mut Vec<u8>, labels: impl Iterator<Item = (&'a str, &'a str)>) {
+        put_message(out, 1, |out| {
+            for (name, value) in labels {
+                put_varint(out, self.number(name));
+                put_varint(out, self.number(value));
+            }
+        });
+    }
+}
+
+/// An `io.prometheus.write.v2.Request`.
+pub fn remote_write_2(rounds: &[Round]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(rounds.iter().map(|round| 40 * round.values.len()).sum());
+    let mut symbols = Symbols::default();
+    // Enough for a host.
+    symbols.numbers.reserve(800);
+    symbols.entries.reserve(800);
+    symbols.number("");
+    for run in runs(rounds) {
+        let (dictionary, is_described) = (&run[0].dictionary, run.iter().any(|round| round.is_described));
+        let common = symbols.common(dictionary);
+        for at in places(&run) {
+            put_message(&mut out, 5, |out| {
+                symbols.put_series(out, dictionary, at, &common);
+                put_samples(out, &run, at, Version::Second);
+                for exemplar in exemplars(&run, at) {
+                    put_message(out, 4, |out| {
+                        symbols.put_labels(out, exemplar.labels.iter());
+                        put_double(out, 2, exemplar.value);
+                        put_number(out, 3, exemplar.timestamp.0.cast_unsigned());
+                    });
+                }
+                if let Some(metadata) = dictionary.entries[at].metadata.as_ref().filter(|_| is_described) {
+                    put_message(out, 5, |out| {
+                        put_number(out, 1, metadata.kind.number().into());
+                        put_number(out, 3, symbols.number(&metadata.help));
+                        put_number(out, 4, symbols.number(&metadata.unit));
+                    });
+                }
+            });
+        }
+    }
+    [symbols.out, out].concat()
+}

@@ -1,0 +1,63 @@
+//! The answer to an export that succeeded at least in part, and how gRPC frames messages.
+
+use bytes::Bytes;
+use prost::Message;
+use serde_json::{Value, json};
+
+use crate::WireError;
+use crate::senders::encoding::Encoding;
+
+/// The one call of gRPC.
+pub const GRPC_EXPORT_PATH: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
+
+/// `ExportMetricsServiceResponse`
+#[derive(Message)]
+pub struct Exported {
+    #[prost(message, tag = "1")]
+    partial_success: Option<PartialSuccess>,
+}
+
+#[derive(Message)]
+struct PartialSuccess {
+    #[prost(uint64, tag = "1")]
+    rejected_data_points: u64,
+    #[prost(string, tag = "2")]
+    error_message: String,
+}
+
+impl Exported {
+    /// So many points were left out, for these reasons.
+    pub fn new(rejected: usize, reasons: &[String]) -> Self {
+        let partly =
+            || PartialSuccess { rejected_data_points: rejected as u64, error_message: reasons.join("; ") };
+        Self { partial_success: (rejected > 0 || !reasons.is_empty()).then(partly) }
+    }
+
+    /// For a sender of JSON.
+    pub fn to_json(&self) -> Value {
+        let Some(PartialSuccess { rejected_data_points: count, error_message: text }) = &self.partial_success
+        else {
+            return json!({});
+        };
+        json!({"partialSuccess": {"rejectedDataPoints": count.to_string(), "errorMessage": text}})
+    }
+
+    /// For a sender of gRPC.
+    pub fn framed(&self) -> Bytes {
+        let len = u32::try_from(self.encoded_len()).expect("it names a few points at most");
+        [&[0][..], &len.to_be_bytes(), &self.encode_to_vec()].concat().into()
+    }
+}
+
+/// The message in a request of gRPC, and how it is compressed. `encoding` is what the headers say.
+///
+/// # Errors
+/// Unless the body is exactly one message.
+pub fn unframe(body: &Bytes, encoding: Encoding) -> Result<(Bytes, Encoding), WireError> {
+    match body.split_first_chunk::<5>() {
+        Some(([is_compressed, len @ ..], message)) if u32::from_be_bytes(*len) as usize == message.len() => {
+            Ok((body.slice_ref(message), if *is_compressed == 0 { Encoding::Identity } else { encoding }))
+        }
+        _ => Err(WireError::Invalid("the request is not one message of gRPC".into())),
+    }
+}
