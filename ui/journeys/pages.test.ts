@@ -18,6 +18,7 @@ const PAGES: [string, string][] = [
   ['dashboards', 'dashboards'],
   ['import', 'dashboards/import'],
   ['cluster', 'cluster'],
+  ['fleet', 'fleet'],
   ['usage', 'tenants'],
   ['series', 'tenants/series'],
   ['tenants', 'tenants/all'],

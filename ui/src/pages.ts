@@ -4,6 +4,7 @@ import ChartSpline from '@lucide/svelte/icons/chart-spline';
 import House from '@lucide/svelte/icons/house';
 import LayoutDashboard from '@lucide/svelte/icons/layout-dashboard';
 import Orbit from '@lucide/svelte/icons/orbit';
+import Server from '@lucide/svelte/icons/server';
 import Users from '@lucide/svelte/icons/users';
 import type { Component } from 'svelte';
 
@@ -33,6 +34,7 @@ export const PAGES: Page[] = [
     load: () => import('./dashboards/Dashboards.svelte'),
   },
   { path: 'alerts', name: 'Alerts', key: 'a', icon: Bell, load: () => import('./alerts/Alerts.svelte') },
+  { path: 'fleet', name: 'Fleet', key: 'f', icon: Server, load: () => import('./fleet/Fleet.svelte') },
   { path: 'cluster', name: 'Cluster', key: 'c', icon: Orbit, load: () => import('./cluster/Cluster.svelte') },
   { path: 'tenants', name: 'Tenants', key: 't', icon: Users, load: () => import('./tenants/Tenants.svelte') },
 ];

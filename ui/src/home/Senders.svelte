@@ -3,13 +3,15 @@
   import { currentTenant } from '../session.svelte';
 
   const url = new URL('.', document.baseURI).href.replace(/\/$/, '');
-  const target = $derived(`${url}/t/${encodeURIComponent(currentTenant())}/api/v1/write`);
+  const tenantUrl = $derived(`${url}/t/${encodeURIComponent(currentTenant())}`);
+  const target = $derived(`${tenantUrl}/api/v1/write`);
 </script>
 
 <div class="stack senders">
   <p>Add this to the configuration of your Prometheus:</p>
   <pre class="card">{`remote_write:
   - url: ${target}`}</pre>
+  <p>For the metrics of a host, run <code>saturn-agent --endpoint {tenantUrl}</code> on it.</p>
   <p>Or start vmagent with <code>-remoteWrite.url={target}</code></p>
   <p>
     In Grafana, add a data source of type Prometheus with the URL <code>{url}</code>. Its rule editor and its

@@ -1,0 +1,159 @@
+<!-- The hosts that run the agent, and how far their remote configurations have come. -->
+<script lang="ts">
+  import { get, reason } from '../api/client';
+  import { formatValue } from '../charts/units';
+  import LabelTags from '../parts/LabelTags.svelte';
+  import Notice from '../parts/Notice.svelte';
+  import Wide from '../parts/Wide.svelte';
+  import { link } from '../place.svelte';
+  import { currentTenant } from '../session.svelte';
+  import { ago } from '../time.svelte';
+  import { type FleetReport, troubles } from './report';
+
+  const RENEW_MS = 5000;
+  const SHOWN = 200;
+
+  let fleet = $state.raw<FleetReport>();
+  let mistake = $state('');
+  let filter = $state('');
+
+  const endpoint = $derived(new URL(`t/${encodeURIComponent(currentTenant())}`, document.baseURI).href);
+
+  async function look(): Promise<void> {
+    const label = filter
+      .split(/[\s,]+/)
+      .filter(Boolean)
+      .map((word) => (word.includes('=') ? word : `instance=${word}`));
+    try {
+      [fleet, mistake] = [(await get<FleetReport>('api/v1/agents', { label, limit: SHOWN })).data, ''];
+    } catch (error) {
+      mistake = reason(error);
+    }
+  }
+
+  $effect(() => {
+    void look();
+    const timer = setInterval(() => document.hidden || void look(), RENEW_MS);
+    return () => clearInterval(timer);
+  });
+</script>
+
+<div class="stack">
+  <div class="row spread">
+    <h1>Fleet</h1>
+    <input
+      type="search"
+      aria-label="Filter"
+      placeholder="A host, or role=db"
+      onchange={(event) => (filter = event.currentTarget.value)}
+    />
+  </div>
+  {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+  {#if fleet}
+    {#if fleet.silent}
+      <Notice kind="bad">Silent: {fleet.silent} of {fleet.total} hosts.</Notice>
+    {/if}
+    {#each fleet.configs.filter((config) => config.reason) as config (config.id)}
+      <Notice kind="warn">The rollout of {config.id} stopped because of {config.reason}</Notice>
+    {/each}
+    {#if fleet.configs.length}
+      <Wide label="Remote configurations" isCard>
+        <table>
+          <thead>
+            <tr>
+              <th>Remote configuration</th><th>For</th><th>Rollout</th><th class="number">Running</th><th
+                class="number"
+              >
+                Failed
+              </th><th>By</th>
+            </tr>
+          </thead>
+          <tbody>
+            {#each fleet.configs as config (config.id)}
+              <tr>
+                <td>{config.id}</td>
+                <td>
+                  {#if Object.keys(config.selector).length}<LabelTags
+                      labels={config.selector}
+                    />{:else}all{/if}
+                </td>
+                <td>
+                  <span class={['tag', { good: config.state === 'done', warn: config.reason }]}>
+                    {config.state}
+                  </span>
+                </td>
+                <td class="number">{config.running} of {config.agents}</td>
+                <td class="number">{config.failed}</td>
+                <td>{config.by}</td>
+              </tr>
+            {/each}
+          </tbody>
+        </table>
+      </Wide>
+    {/if}
+    <Wide label="Hosts" isCard>
+      <table>
+        <thead>
+          <tr>
+            <th>Host</th><th>Last seen</th><th>System</th><th class="number">Targets up</th><th
+              class="number"
+            >
+              Waiting samples
+            </th>
+            <th class="number">Clock</th><th>Configuration</th><th>Labels and tags</th>
+          </tr>
+        </thead>
+        <tbody>
+          {#each fleet.agents as agent (agent.name)}
+            <tr>
+              <td><a href={link('dashboards/hosts', { 'var-instance': agent.name })}>{agent.name}</a></td>
+              <td>
+                <span class={['tag', agent.isSilent ? 'bad' : 'good']}>
+                  {agent.isSilent ? 'silent' : 'up'}
+                </span>
+                {ago(new Date(agent.lastSeenMs).toISOString())}
+              </td>
+              <td>
+                {agent.facts.os}
+                {#if agent.facts.version}<span class="quiet">agent {agent.facts.version}</span>{/if}
+              </td>
+              <td class="number">{agent.targetsUp} of {agent.targetsUp + agent.targetsDown}</td>
+              <td class="number">{formatValue(agent.waitingSamples)}</td>
+              <td class="number">{formatValue(agent.clockOffsetMs, 'ms')}</td>
+              <td>
+                {agent.running ?? 'local'}
+                {#if agent.isOnProbation}<span class="tag accent">on probation</span>{/if}
+              </td>
+              <td><LabelTags labels={{ ...agent.labels, ...agent.tags }} /></td>
+            </tr>
+            {#if troubles(agent)}<tr>
+                <td class="troubles"></td><td colspan="7" class="quiet troubles">{troubles(agent)}</td>
+              </tr>{/if}
+          {:else}<tr>
+              <td colspan="8">{filter ? 'No host matches.' : 'No agent has reported yet.'}</td>
+            </tr>{/each}
+        </tbody>
+      </table>
+    </Wide>
+    <p class="quiet">
+      {#if fleet.total > fleet.agents.length}These are {fleet.agents.length} of {fleet.total} hosts, those with
+        trouble first.{/if}
+      To add a host, run <code>saturn-agent --endpoint {endpoint}</code> on it.
+    </p>
+  {/if}
+</div>
+
+<style>
+  td {
+    white-space: nowrap;
+  }
+  .troubles {
+    padding-top: 0;
+    border-top: 0;
+    white-space: pre-line;
+  }
+  p,
+  .troubles {
+    overflow-wrap: anywhere;
+  }
+</style>
