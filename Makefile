@@ -45,8 +45,9 @@ rocksdb: build-deps own-checkout
 .PHONY: build
 build: rocksdb ## release binaries in ./bin/
 	cargo build --locked --release --package saturn-node --package saturn-ctl
+	cargo build --locked --profile agent --package saturn-agent
 	mkdir -p bin
-	install -m 0755 $(addprefix $(CARGO_TARGET_DIR)/release/,$(BINARIES)) bin/
+	install -m 0755 $(addprefix $(CARGO_TARGET_DIR)/release/,$(BINARIES)) $(CARGO_TARGET_DIR)/agent/saturn-agent bin/
 
 IMAGE ?= saturn:0.1.0
 
@@ -55,7 +56,7 @@ image: build ## a container image (IMAGE=saturn:0.1.0), with docker, podman or b
 	deploy/image/build.sh $(IMAGE)
 
 .PHONY: dist
-dist: build dist-deps ## packages in ./dist/: archive, Debian package, files for Compose and Kubernetes
+dist: build dist-deps ## packages in ./dist/: archive, Debian packages, files for Compose and Kubernetes
 	cargo run --quiet --locked --package xtask -- dist
 
 .PHONY: run
@@ -107,6 +108,10 @@ upgrade: build ## upgrade a cluster of an older version under load, and half way
 	cargo build --locked --release --package saturn-chaos-tests --bin upgrade
 	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/upgrade $(OLD)
 
+.PHONY: rollback
+rollback: test-deps test-binaries ## 20 agents get a wrong configuration, with the default times: 8 minutes
+	SATURN_TEST_REAL_TIME=1 cargo nextest run --locked --workspace --no-capture -E 'test(twenty_agents)'
+
 CUTS ?= 200
 .PHONY: power-cuts
 power-cuts: test-deps test-binaries ## cut the power of the storage engine 200 times (CUTS=n), as root
@@ -147,6 +152,11 @@ fmt: ## format the code
 bench-ingest: build ## samples per second, CPU and bytes per sample of one node and of three
 	cargo build --locked --release --package saturn-benches --bin ingest
 	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/ingest $(BENCH_FLAGS)
+
+.PHONY: bench-agent
+bench-agent: build test-deps ## CPU and memory of the agent, beside vmagent and node_exporter: 15 minutes
+	cargo build --locked --release --package saturn-benches --bin agent
+	ulimit -n hard; SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/agent $(BENCH_FLAGS)
 
 .PHONY: bench-senders
 bench-senders: build ## CPU of a sample in each protocol, beside remote-write 1.0

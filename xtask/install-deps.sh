@@ -41,6 +41,8 @@ if [[ $what == test ]]; then
     need amtool prometheus-alertmanager
     need prometheus-node-exporter prometheus-node-exporter
     need vmagent victoria-metrics
+    need etcd etcd-server
+    [[ -e /usr/share/java/zookeeper.jar ]] || missing+=(zookeeper)
     have python3 && python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
     PATH=$PATH:/sbin:/usr/sbin need mkfs.ext4 e2fsprogs
     PATH=$PATH:/sbin:/usr/sbin need ip iproute2

@@ -2,6 +2,7 @@
 //! `tests/it/`.
 //!
 //! * [`Cluster`]: `saturn` processes on loopback, which can be killed, stopped and restarted.
+//! * [`Agent`]: a `saturn-agent`.
 //! * [`Prometheus`], [`NodeExporter`]: the peers that the answers are compared with.
 //! * [`Exporter`]: the metrics that the compliance queries ask for, or others.
 //! * [`PowerCutDisk`]: a disk that loses everything unsynced.
@@ -42,6 +43,7 @@ pub use load::reader::Reader;
 pub use load::writer::{Writer, WriterOptions};
 pub use measure::tables::write_table;
 pub use measure::{abuse, excess, scenarios};
+pub use servers::agent::Agent;
 pub use servers::binaries::SaturnBinaries;
 pub use servers::cluster::{Cluster, ClusterOptions, Node};
 pub use servers::exporter::Exporter;

@@ -1,5 +1,6 @@
 //! The processes of a test: clusters of `saturn`, and the peers that their answers are compared with.
 
+pub(crate) mod agent;
 pub(crate) mod binaries;
 pub(crate) mod cluster;
 pub(crate) mod exporter;

@@ -12,6 +12,11 @@ pub struct SaturnBinaries {
 }
 
 impl SaturnBinaries {
+    /// The agent.
+    pub fn agent(&self) -> PathBuf {
+        self.saturn.with_file_name("saturn-agent")
+    }
+
     /// Finds the binaries.
     ///
     /// # Panics

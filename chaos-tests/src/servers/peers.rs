@@ -97,7 +97,6 @@ impl Prometheus {
 /// A node_exporter of this host.
 #[derive(Debug)]
 pub struct NodeExporter {
-    #[expect(dead_code, reason = "the process ends when this is dropped")]
     process: Process,
     address: String,
 }
@@ -112,6 +111,11 @@ impl NodeExporter {
         let mut process = Process::spawn("node_exporter", &mut command, &folder.join("node_exporter.log"))?;
         wait_ready(&mut process, &address, "/").await?;
         Ok(Self { process, address })
+    }
+
+    /// Of its process.
+    pub fn pid(&self) -> u32 {
+        self.process.pid()
     }
 
     /// `HOST:PORT` to scrape.

@@ -51,11 +51,13 @@
 //! * `latency`: how soon people hear.
 //! * `limits`: each limit of a tenant is reached; `rates`: nodes share them; `breaker`: too many series; `life`: tenants from
 //!   their creation to their end, their usage, and their queries.
+//! * `agent`: `saturn-agent` collects as its peers do, and delivers through outages.
 //! * `demo`: `saturn demo` comes up, answers, and leaves nothing behind.
 //! * `pages`: people find their way through the pages of the browser.
 //! * `readme`: the commands of the README work as they are written.
 
 mod access;
+mod agent;
 mod alerting;
 mod api;
 mod archive;

@@ -57,7 +57,7 @@ async fn post(
 const JSON: &[(&str, &str)] = &[("content-type", "application/json")];
 
 /// Waits until a query has this one value.
-async fn shows(endpoint: &Endpoint, query: &str, value: &str) -> Result<()> {
+pub(crate) async fn shows(endpoint: &Endpoint, query: &str, value: &str) -> Result<()> {
     eventually(query, LIMIT, async || {
         let answer = endpoint.query(query, now_ms()).await?.complete()?;
         ensure!(answer.single()? == value, "{answer:?} instead of {value}");
@@ -67,7 +67,7 @@ async fn shows(endpoint: &Endpoint, query: &str, value: &str) -> Result<()> {
 }
 
 /// Runs a function of `clients.py`, and returns what it prints.
-fn python(args: &[&str]) -> Result<String> {
+pub(crate) fn python(args: &[&str]) -> Result<String> {
     let python = peer_binary("dogshell", "datadog, from PyPI")?.with_file_name("python");
     let output = Command::new(python)
         .arg("tests/it/senders/clients.py")

@@ -20,7 +20,7 @@ const NAMES_AT_ONCE: usize = 50_000;
 
 /// Runs the journeys in files with this name. `more`: what they need to know besides.
 #[expect(clippy::print_stdout, reason = "the times that journeys measure")]
-async fn travel(name: &str, url: &str, more: &[(&str, &str)]) -> Result<()> {
+pub(crate) async fn travel(name: &str, url: &str, more: &[(&str, &str)]) -> Result<()> {
     let mut command = Command::new("npm");
     command.args(["run", "--silent", "journeys", "--", name]).current_dir("../ui");
     command.env("SATURN_URL", format!("{url}/")).env("NO_COLOR", "1").envs(more.iter().copied());

@@ -1,0 +1,341 @@
+//! What `saturn-agent` costs beside vmagent and node_exporter, at the same time: first for this host, then for many targets.
+//!
+//! All send to a receiver that only counts. CPU is that of all threads from the second minute on; memory is the highest resident size since
+//! the start. Ends with an error if the agent misses its aim.
+
+#![expect(clippy::print_stdout, reason = "the tables are the result")]
+
+use std::collections::{BTreeSet, HashMap};
+use std::io::Write as _;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use axum::body::Bytes;
+use axum::extract::{DefaultBodyLimit, Path as Below, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use clap::Parser;
+use saturn_benches::machine;
+use saturn_chaos_tests::{Agent, NodeExporter, Process, free_ports, now_ms, peer_binary, resident_bytes};
+use saturn_model::{Labels, Memory};
+use saturn_proto::remote_write2::WRITTEN_HEADERS;
+use saturn_proto::rounds::{Dictionary, KnownDictionaries, read_rows};
+use saturn_proto::senders::{Format, Points};
+use saturn_proto::snappy;
+use serde_json::{Value, json};
+
+const WARM_UP_SECONDS: u64 = 60;
+/// What an exporter says about its own process.
+const OF_EXPORTERS: [&str; 5] = ["go_", "process_", "promhttp_", "scrape_", "node_exporter_"];
+
+/// What node_exporter says of an interface that does not know its speed. The agent sends no such sample.
+const UNKNOWN_SPEED: f64 = -125_000.0;
+
+#[derive(Parser)]
+struct Options {
+    /// Seconds for this host; 0 leaves that out.
+    #[arg(long, default_value_t = 600)]
+    host_seconds: u64,
+    /// Seconds for the targets; 0 leaves that out.
+    #[arg(long, default_value_t = 180)]
+    targets_seconds: u64,
+    /// Each answers with the page of this host's node_exporter, under its own name and with other values.
+    #[arg(long, default_value_t = 1000)]
+    targets: usize,
+}
+
+#[derive(Clone, Default)]
+struct Received {
+    bytes: usize,
+    samples: usize,
+    metrics: BTreeSet<String>,
+}
+
+#[derive(Default)]
+struct Receiver {
+    /// By sender.
+    received: Mutex<HashMap<String, Received>>,
+    dictionaries: Mutex<HashMap<u128, Arc<Dictionary>>>,
+}
+
+impl KnownDictionaries for Receiver {
+    fn get(&self, id: u128) -> Option<Arc<Dictionary>> {
+        self.dictionaries.lock().expect("no panic").get(&id).cloned()
+    }
+
+    fn keep(&self, dictionary: &Arc<Dictionary>, _: usize) {
+        self.dictionaries.lock().expect("no panic").insert(dictionary.id(), Arc::clone(dictionary));
+    }
+}
+
+async fn receive(
+    State(receiver): State<Arc<Receiver>>,
+    Below((sender, path)): Below<(String, String)>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    let mut all = receiver.received.lock().expect("no panic");
+    let received = all.entry(sender).or_default();
+    received.bytes +=
+        body.len() + headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 4).sum::<usize>();
+    if path.ends_with("heartbeat") {
+        return Json(json!({"data": {"nowMs": now_ms()}})).into_response();
+    }
+    let (body, mut points) = (
+        snappy::decompress(&body, usize::MAX).expect("snappy"),
+        Points::new(Arc::default(), 0, (usize::MAX, Memory::unlimited().take_nothing())),
+    );
+    if !path.ends_with("rows") {
+        let format = if headers["content-type"] == "application/x-protobuf" {
+            Format::RemoteWrite
+        } else {
+            Format::RemoteWrite2
+        };
+        format.decode(&body, &mut points).expect("remote-write");
+    } else if !read_rows(&body, &*receiver, &mut points).expect("rows").is_empty() {
+        return StatusCode::CONFLICT.into_response();
+    }
+    if received.samples < 10_000 {
+        let known = points
+            .iter()
+            .filter(|(_, point)| point.value.as_ref().is_some_and(|value| value.sum() != UNKNOWN_SPEED));
+        received.metrics.extend(
+            known.filter_map(|(labels, _)| Some(Labels::from_encoded(labels).ok()?.metric_name().to_owned())),
+        );
+    }
+    received.samples += points.iter().len();
+    (StatusCode::NO_CONTENT, [(WRITTEN_HEADERS[0], points.iter().len())]).into_response()
+}
+
+async fn serve(routes: Router) -> Result<String> {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?.to_string();
+    tokio::spawn(async { axum::serve(listener, routes).await });
+    Ok(address)
+}
+
+/// Unlike the ticks of `stat`, this is exact.
+fn cpu_seconds(pid: u32) -> Result<f64> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+    let each = threads.filter_map(|thread| {
+        std::fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse::<f64>().ok()
+    });
+    Ok(each.sum::<f64>() / 1e9)
+}
+
+/// What the kernel cannot take back: resident memory without the pages of program files.
+fn anonymous_bytes(pid: u32) -> Result<f64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let kib = status
+        .lines()
+        .find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"))
+        .context("it has ended")?;
+    Ok(kib.trim().parse::<f64>()? * 1024.0)
+}
+
+#[derive(Default)]
+struct Cost {
+    anonymous_bytes: f64,
+    cpu_seconds: f64,
+    resident_bytes: f64,
+    received: Received,
+}
+
+struct Bench {
+    receiver: Arc<Receiver>,
+    address: String,
+    exporter: NodeExporter,
+}
+
+impl Bench {
+    fn url(&self, sender: &str) -> String {
+        format!("http://{}/{}", self.address, sender.replace(' ', "%20"))
+    }
+
+    fn vmagent(&self, name: &str, config: &Value, folder: &Path) -> Result<Process> {
+        std::fs::write(folder.join("prometheus.yml"), config.to_string())?;
+        let mut command = Command::new(peer_binary("vmagent", "victoria-metrics")?);
+        command
+            .current_dir(folder)
+            .arg("-promscrape.config=prometheus.yml")
+            .arg(format!("-remoteWrite.url={}/api/v1/write", self.url(name)));
+        Process::spawn(
+            "vmagent",
+            command.arg(format!("-httpListenAddr=127.0.0.1:{}", free_ports(1)[0])),
+            &folder.join("vmagent.log"),
+        )
+    }
+
+    /// Prints what each sender costs with its processes. Returns the costs of the first, which is the peer, and of the second.
+    async fn compare(&self, senders: &[(&str, Vec<u32>)], seconds: u64) -> Result<[Cost; 2]> {
+        let mut costs: Vec<_> = senders.iter().map(|_| Cost::default()).collect();
+        let mut ticks = tokio::time::interval(Duration::from_secs(1));
+        for second in 0..=WARM_UP_SECONDS + seconds {
+            ticks.tick().await;
+            for (cost, (name, pids)) in costs.iter_mut().zip(senders) {
+                cost.resident_bytes = cost
+                    .resident_bytes
+                    .max(pids.iter().copied().map(resident_bytes).sum::<Result<u64>>()? as f64);
+                cost.anonymous_bytes =
+                    cost.anonymous_bytes.max(pids.iter().copied().map(anonymous_bytes).sum::<Result<_>>()?);
+                if [WARM_UP_SECONDS, WARM_UP_SECONDS + seconds].contains(&second) {
+                    cost.cpu_seconds =
+                        pids.iter().copied().map(cpu_seconds).sum::<Result<f64>>()? - cost.cpu_seconds;
+                    cost.received =
+                        self.receiver.received.lock().expect("no panic").remove(*name).unwrap_or_default();
+                }
+            }
+        }
+        println!(
+            "| | CPU, ms | of the peer | resident, MiB | of the peer | anonymous, MiB | samples | bytes sent a second |\n|---|---|---|---|---|---|---|---|"
+        );
+        for (Cost { cpu_seconds: cpu, resident_bytes: memory, anonymous_bytes, received }, (name, _)) in
+            costs.iter().zip(senders)
+        {
+            let (cpu_share, memory_share, rate) = (
+                cpu / costs[0].cpu_seconds,
+                memory / costs[0].resident_bytes,
+                received.bytes as u64 / seconds,
+            );
+            println!(
+                "| {name} | {:.0} | {cpu_share:.3} | {:.1} | {memory_share:.3} | {:.1} | {} | {rate} |",
+                cpu * 1e3,
+                memory / 1_048_576.0,
+                anonymous_bytes / 1_048_576.0,
+                received.samples
+            );
+        }
+        costs.truncate(2);
+        costs.try_into().ok().context("there are two senders")
+    }
+
+    /// Whether the aim is met.
+    async fn host(&self, seconds: u64) -> Result<bool> {
+        const PEER: &str = "vmagent and node_exporter";
+        println!("\nThis host every 15 s, for {seconds} s:\n");
+        let (folder, job) = (
+            tempfile::tempdir()?,
+            json!({"job_name": "node", "scrape_interval": "15s", "static_configs": [{"targets": [self.exporter.address()]}]}),
+        );
+        let vmagent = self.vmagent(PEER, &json!({"scrape_configs": [job]}), folder.path())?;
+        let (mut senders, mut agents) = (vec![(PEER, vec![vmagent.pid(), self.exporter.pid()])], Vec::new());
+        for (name, mut settings) in [
+            ("saturn-agent, profile full", json!({})),
+            ("with rows", json!({"protocol": "rows"})),
+            ("with rows once a minute", json!({"protocol": "rows", "send_every": "60s"})),
+            ("with the top 20 processes", json!({"processes": {}})),
+            (
+                "while its endpoint is away",
+                json!({"endpoints": [format!("http://127.0.0.1:{}", free_ports(1)[0])]}),
+            ),
+        ] {
+            settings["endpoints"] = settings.get("endpoints").cloned().unwrap_or(json!([self.url(name)]));
+            // Each has its own second: one must not warm the caches for the next.
+            (settings["host"], settings["instance"]) =
+                (json!({"profile": "full"}), json!(format!("host-{}", agents.len())));
+            let mut agent = Agent::start(json!({"agent": settings}))?;
+            senders.push((name, vec![agent.process()?.pid()]));
+            agents.push(agent);
+        }
+        let [peer, agent] = self.compare(&senders, seconds).await?;
+        let theirs: Vec<_> = peer
+            .received
+            .metrics
+            .iter()
+            .filter(|name| !OF_EXPORTERS.iter().any(|start| name.starts_with(start)))
+            .collect();
+        let missing: Vec<_> = theirs.iter().filter(|name| !agent.received.metrics.contains(**name)).collect();
+        println!(
+            "\nOf node_exporter's {} metrics about the host, the agent lacks {}: {missing:?}",
+            theirs.len(),
+            missing.len()
+        );
+        Ok(missing.is_empty()
+            && agent.cpu_seconds <= peer.cpu_seconds / 10.0
+            && agent.resident_bytes <= peer.resident_bytes / 4.0)
+    }
+
+    async fn targets(&self, count: usize, seconds: u64) -> Result<bool> {
+        let mut pages = Vec::new();
+        for _ in 0..3 {
+            pages.push(
+                reqwest::get(format!("http://{}/metrics", self.exporter.address())).await?.text().await?,
+            );
+        }
+        let mut targets = Vec::new();
+        for number in 0..count {
+            let (bodies, turn) = (
+                pages.iter().map(|page| packed_page(page, number)).collect::<Result<Vec<_>>>()?,
+                Arc::new(AtomicUsize::new(0)),
+            );
+            let headers = [("content-type", "text/plain; version=0.0.4"), ("content-encoding", "gzip")];
+            let answer =
+                async move || (headers, bodies[turn.fetch_add(1, Ordering::Relaxed) % bodies.len()].clone());
+            targets.push(serve(Router::new().route("/metrics", get(answer))).await?);
+        }
+        println!("\n{count} targets every 15 s, for {seconds} s:\n");
+        let mut config = json!({"scrape_configs": [{"job_name": "node", "scrape_interval": "15s", "static_configs": [{"targets": targets}]}]});
+        let folder = tempfile::tempdir()?;
+        let vmagent = self.vmagent("vmagent", &config, folder.path())?;
+        let (mut senders, mut agents) = (vec![("vmagent", vec![vmagent.pid()])], Vec::new());
+        for (name, protocol) in [("saturn-agent", "remote-write-2"), ("with rows", "rows")] {
+            config["agent"] = json!({"endpoints": [self.url(name)], "protocol": protocol, "instance": protocol, "host": {"profile": "off"}});
+            let mut agent = Agent::start(config.clone())?;
+            senders.push((name, vec![agent.process()?.pid()]));
+            agents.push(agent);
+        }
+        let [peer, agent] = self.compare(&senders, seconds).await?;
+        ensure!(
+            agent.received.samples > peer.received.samples / 100 * 98,
+            "the agent has sent too few samples"
+        );
+        Ok(agent.cpu_seconds <= peer.cpu_seconds / 2.0 && agent.resident_bytes <= peer.resident_bytes / 2.0)
+    }
+}
+
+/// The page as that of another host: it has its own names and addresses, and all values above 1 differ.
+fn packed_page(page: &str, number: usize) -> Result<Bytes> {
+    let mut text = String::new();
+    for line in page
+        .replace("nodename=\"", &format!("nodename=\"{number}"))
+        .replace("address=\"", &format!("address=\"{number}"))
+        .lines()
+    {
+        text += &match line.rsplit_once(' ').map(|(series, value)| (series, value.parse::<f64>())) {
+            Some((series, Ok(value))) if value > 1.0 && !line.starts_with('#') => {
+                format!("{series} {}\n", value + number as f64)
+            }
+            _ => format!("{line}\n"),
+        };
+    }
+    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    packed.write_all(text.as_bytes())?;
+    Ok(packed.finish()?.into())
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let (Options { host_seconds, targets_seconds, targets }, folder, receiver) =
+        (Options::parse(), tempfile::tempdir()?, Arc::default());
+    let routes = Router::new()
+        .route("/{sender}/{*path}", post(receive))
+        .layer(DefaultBodyLimit::disable())
+        .with_state(Arc::clone(&receiver));
+    let bench = Bench {
+        receiver,
+        address: serve(routes).await?,
+        exporter: NodeExporter::start(folder.path()).await?,
+    };
+    println!("{}", machine());
+    let is_light = host_seconds == 0 || bench.host(host_seconds).await?;
+    let scales = targets_seconds == 0 || bench.targets(targets, targets_seconds).await?;
+    ensure!(is_light, "for a host the aim is all metrics, with 1/10 of the CPU and 1/4 of the memory");
+    ensure!(scales, "for the targets the aim is half of the CPU and of the memory");
+    Ok(())
+}

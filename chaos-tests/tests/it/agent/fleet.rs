@@ -1,0 +1,139 @@
+//! The inventory, silent hosts, and remote configurations that are good and wrong.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use saturn_chaos_tests::{Agent, Cluster, eventually, now_ms};
+use saturn_proto::fleet::{AgentReport, FleetReport};
+use serde_json::{Value, json};
+
+use super::{free_address, small_cluster, target, until};
+use crate::senders::shows;
+use crate::tools::pages::travel;
+
+/// Those who name no tenant have this one.
+const TENANT: &str = "anonymous";
+
+/// With times that are 20 times shorter than the default ones, unless `SATURN_TEST_REAL_TIME` is set.
+fn start(cluster: &Cluster, number: usize) -> Result<Agent> {
+    let mut settings = match std::env::var_os("SATURN_TEST_REAL_TIME") {
+        Some(_) => json!({}),
+        None => json!({"interval": "750ms", "heartbeat_interval": "3s", "remote": {"probation": "9s"}}),
+    };
+    settings["endpoints"] = (0..cluster.size()).map(|index| cluster.url(index)).collect();
+    (settings["instance"], settings["host"]) =
+        (format!("host-{number:02}").into(), json!({"profile": "small"}));
+    settings["remote"]["allow"] = json!(["endpoints"]);
+    Agent::start(json!({"agent": settings}))
+}
+
+fn roll_out(cluster: &Cluster, config: &Value, flags: &[&str]) -> Result<String> {
+    let file = cluster.folder().join("remote.yml");
+    std::fs::write(&file, config.to_string())?;
+    cluster.saturnctl(0, &[&["agents", "config", "set", "web", &file.display().to_string()], flags].concat())
+}
+
+async fn fleet_is(cluster: &Cluster, what: &str, check: impl Fn(&FleetReport) -> bool) -> Result<()> {
+    eventually(what, Duration::from_secs(280), async || {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let fleet = serde_json::from_value(cluster.endpoint(0, TENANT).data("/api/v1/agents", &[]).await?)?;
+        ensure!(check(&fleet), "{fleet:#?}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+fn keeps(agent: &AgentReport, id: &str) -> bool {
+    agent.heartbeat.running.as_deref() == Some(id)
+        && !agent.heartbeat.is_on_probation
+        && agent.heartbeat.targets_up == 1
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn twenty_agents_return_from_a_wrong_configuration_and_the_page_says_why() -> Result<()> {
+    let cluster = small_cluster(1).await?;
+    let agents = (0..20).map(|number| start(&cluster, number)).collect::<Result<Vec<_>>>()?;
+    fleet_is(&cluster, "all are known", |fleet| fleet.total == 20).await?;
+    let scraping = |target: String| json!({"scrape_configs": [{"job_name": "web", "static_configs": [{"targets": [target]}]}]});
+    roll_out(&cluster, &scraping(target().await?), &["--at-once", "--step=1s"])?;
+    let all_keep_the_good_one = |fleet: &FleetReport| fleet.agents.iter().all(|agent| keeps(agent, "web@1"));
+    fleet_is(&cluster, "a good one is kept", |fleet| {
+        fleet.configs[0].state == "done" && all_keep_the_good_one(fleet)
+    })
+    .await?;
+
+    shows(&cluster.endpoint(0, TENANT), "count(m{instance=~'host-..:.+'})", "20").await?;
+
+    let began = Instant::now();
+    roll_out(&cluster, &scraping(free_address()), &["--at-once"])?;
+    fleet_is(&cluster, "all try a wrong one", |fleet| fleet.configs[0].running == 20).await?;
+    fleet_is(&cluster, "all are back", |fleet| {
+        fleet.configs[0].running == 0 && fleet.configs[0].state == "stopped"
+    })
+    .await?;
+    println!("all 20 agents were back after {:.0?}", began.elapsed());
+    ensure!(began.elapsed() < Duration::from_mins(4));
+    fleet_is(&cluster, "all targets are up again", all_keep_the_good_one).await?;
+    let listed = cluster.saturnctl(0, &["agents", "config", "ls"])?;
+    ensure!(listed.contains("job web has 0 targets up, and had 1"), "{listed}");
+    travel("fleet", &cluster.url(0), &[]).await?;
+    drop(agents);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_configuration_that_ends_delivery_reaches_one_agent_which_heals_itself() -> Result<()> {
+    let cluster = small_cluster(1).await?;
+    let agents = (0..3).map(|number| start(&cluster, number)).collect::<Result<Vec<_>>>()?;
+    fleet_is(&cluster, "all are known", |fleet| fleet.total == 3).await?;
+    for (settings, reason) in [
+        (json!({"endpoints": [format!("http://{}", free_address())]}), "the cluster stores no fresh samples"),
+        (json!({"exec": [{"name": "a", "command": ["/bin/true"]}]}), "may not set agent.exec"),
+    ] {
+        roll_out(&cluster, &json!({"agent": settings}), &[])?;
+        let has_refused = |agent: &&AgentReport| {
+            agent.heartbeat.refused.as_ref().is_some_and(|refused| refused.reason.contains(reason))
+        };
+        fleet_is(&cluster, reason, |fleet| {
+            fleet.configs[0].state == "stopped"
+                && fleet.silent == 0
+                && fleet.agents.iter().filter(has_refused).count() == 1
+        })
+        .await?;
+    }
+    drop(agents);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_host_keeps_its_series_through_a_restart_of_the_cluster_until_it_is_retired() -> Result<()> {
+    const LAST_SEEN: &str = "saturn_agent_last_seen_timestamp_seconds";
+    let mut cluster = small_cluster(3).await?;
+    let (mut agent, store) = (start(&cluster, 0)?, cluster.endpoint(1, TENANT));
+    until("it is tagged", async || cluster.saturnctl(2, &["agents", "tag", "host-00", "team=db"]).map(drop))
+        .await?;
+    shows(&store, "up", "1").await?;
+    agent.process()?.kill9()?;
+    let killed = now_ms() / 1000 + 1;
+    fleet_is(&cluster, "it is silent", |fleet| fleet.silent == 1).await?;
+    ensure!(cluster.endpoint(0, "another").data("/api/v1/agents", &[]).await?["total"] == 0);
+
+    cluster.kill9_all()?;
+    let stopped = now_ms() / 1000 + 1;
+    cluster.restart_all().await?;
+    shows(
+        &store,
+        &format!("count({LAST_SEEN}{{team='db'}} <= {killed} and timestamp({LAST_SEEN}) > {stopped})"),
+        "1",
+    )
+    .await?;
+    until("it is listed", async || {
+        let listed = cluster.saturnctl(0, &["agents", "silent"])?;
+        ensure!(listed.contains("host-00") && listed.contains("silent since"), "{listed}");
+        Ok(())
+    })
+    .await?;
+    until("it retires", async || agent.says(&["retire"]).await.map(drop)).await?;
+    shows(&store, &format!("absent({{job='node'}} or {LAST_SEEN})"), "1").await?;
+    cluster.finish().await
+}

@@ -1,0 +1,148 @@
+//! What programs give to the agent: through gateways, by StatsD and OTLP, and as scripts. Totals outlive a kill.
+
+use std::net::UdpSocket;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use anyhow::{Result, ensure};
+use axum::Router;
+use saturn_chaos_tests::remote_write::{Series, compress, encode};
+use saturn_chaos_tests::{Agent, Endpoint, now_ms};
+use serde_json::json;
+
+use super::{Receiver, free_address, serve, small_cluster, status_has, until};
+use crate::senders::{python, shows};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_sends_through_two_gateways_while_the_cluster_and_then_one_of_them_is_away() -> Result<()> {
+    let (mut cluster, addresses) = (small_cluster(1).await?, [(); 2].map(|()| free_address()));
+    let (token, store, urls) = (
+        cluster.folder().join("token"),
+        cluster.endpoint(0, "t"),
+        addresses.clone().map(|one| format!("http://{one}")),
+    );
+    std::fs::write(&token, "secret")?;
+    let mut gateways = Vec::new();
+    for listen in &addresses {
+        gateways.push(Agent::start(json!({"agent": {
+            "endpoints": [cluster.url(0)], "tenant": "t", "instance": listen, "interval": "1s", "host": {"profile": "off"},
+            "labels": {"site": "s"}, "spool": {"max_bytes": "1MiB"}, "gateway": {"listen": listen, "bearer_token_file": token},
+        }}))?);
+    }
+    let endpoints = json!([urls[0], {"url": urls[1], "priority": 1}]);
+    let _host = Agent::start(
+        json!({"agent": {"endpoints": endpoints, "bearer_token_file": token, "instance": "h", "interval": "1s", "protocol": "rows"}}),
+    )?;
+    shows(&store, "up{instance='h', site='s'}", "1").await?;
+    for (job, url) in [("http", format!("{}/v1/metrics", urls[0])), ("grpc", urls[1].clone())] {
+        ensure!(python(&["otlp", job, &url, "secret"])? == "SUCCESS\nSUCCESS");
+        shows(&store, &format!("histogram_sum(wait_seconds{{job='{job}'}})"), "0.30000000000000004").await?;
+        shows(&store, &format!("orders_total{{job='{job}'}}"), "7").await?;
+    }
+    until("the heartbeat is passed on", async || {
+        cluster.saturnctl(0, &["agents", "--tenant=t", "show", "h"]).map(drop)
+    })
+    .await?;
+
+    cluster.kill9(0)?;
+    let push = async |tenant: &str, token: &str, batch: usize| {
+        let series = |number: usize| {
+            Series::new(
+                &[("__name__", "pushed"), ("n", &format!("{batch} {number}"))],
+                &[(now_ms(), 1.0 / 3.0)],
+            )
+        };
+        let endpoint = Endpoint::of_tenant(&urls[0], tenant);
+        let request =
+            endpoint.write_request(compress(&encode(&(0..1000).map(series).collect::<Vec<_>>())))?;
+        anyhow::Ok(endpoint.send(request.bearer_auth(token)).await?.status)
+    };
+    ensure!([push("t", "wrong", 0).await?, push("another", "secret", 0).await?] == [401, 403]);
+    let mut batches = 0;
+    while batches < 200 && push("t", "secret", batches).await? == 204 {
+        batches += 1;
+    }
+    ensure!((10..200).contains(&batches), "the spool took {batches} requests");
+    gateways[0].process()?.kill9()?;
+    cluster.restart(0).await?;
+    shows(&store, &format!("timestamp(up{{instance='h'}}) > bool {}", now_ms() / 1000 + 1), "1").await?;
+    gateways[0].restart()?;
+    shows(&store, "count(pushed)", &(batches * 1000).to_string()).await?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn totals_of_statsd_and_of_aggregates_go_on_after_a_kill() -> Result<()> {
+    let (receiver, listen, count) =
+        (Receiver::start().await?, free_address(), Arc::new(AtomicUsize::new(100)));
+    let served = Arc::clone(&count);
+    let target = serve(
+        Router::new()
+            .fallback(async move || format!("m{{pod=\"a\"}} {served:?}\nm{{pod=\"b\"}} {served:?}\n")),
+    )
+    .await?;
+    let mut config = receiver.config(json!([{"job_name": "j", "static_configs": [{"targets": [target]}]}]));
+    config["agent"] = json!({
+        "instance": "h", "interval": "500ms", "host": {"profile": "off"}, "statsd": {"listen": listen},
+        "aggregate": [{"match": "m", "interval": "2s", "without": ["pod"], "outputs": ["total"]}],
+    });
+    let mut agent = Agent::start(config)?;
+    receiver.ends_with("m:2s_without_pod_total", 0.0).await?;
+    for life in [1.0, 2.0] {
+        count.fetch_add(5, Ordering::SeqCst);
+        status_has(&agent, "1 up").await?;
+        UdpSocket::bind("127.0.0.1:0")?
+            .send_to(b"shop.orders:3|c|@0.5|#kind:a\nwait:250|ms\nnonsense\nload:7|g\n", &listen)?;
+        receiver.ends_with(r#"shop_orders_total{instance="h", job="statsd", kind="a"}"#, 6.0 * life).await?;
+        receiver.ends_with("wait{", 0.25 * life).await.and(receiver.ends_with("load{", 7.0).await)?;
+        receiver.ends_with("m:2s_without_pod_total", 10.0 * life).await?;
+        status_has(&agent, "nonsense").await?;
+        agent.restart()?;
+    }
+    ensure!(receiver.of("m{").is_empty(), "the inputs are sent");
+    Ok(())
+}
+
+#[tokio::test]
+async fn scripts_run_in_three_formats_and_within_their_limits() -> Result<()> {
+    let receiver = Receiver::start().await?;
+    let script = |name: &str, format: &str, line: &str| json!({"name": name, "format": format, "timeout": "1s", "command": ["/bin/sh", "-c", line]});
+    let mut config = receiver.config(json!([]));
+    config["agent"]["instance"] = "h".into();
+    config["agent"]["exec"] = json!([
+        script("plain", "prometheus", "echo backups 3$KEY"),
+        script("influx", "influx", "echo room,floor=1 degrees=21.5"),
+        script("check", "nagios", "echo \"LOW | 'free space'=12.5MB;20;10 x=U\"; exit 1"),
+        script("slow", "prometheus", "sleep 100 & echo $! >>children; wait"),
+        script("loud", "prometheus", "yes"),
+        {"name": "user", "user": "nobody", "command": ["/bin/sh", "-c", "echo uid $(id -u)"]},
+    ]);
+    let mut agent = Agent::new(config)?;
+    agent.restart_as(agent.command().env("KEY", "0"))?;
+    for (series, value) in [
+        ("backups", 3.0),
+        ("room_degrees{floor", 21.5),
+        ("nagios_state", 1.0),
+        ("uid", 65_534.0),
+        (r#"nagios_value{instance="h", job="node", label="free space", name="check", unit="MB"}"#, 12.5),
+        (r#"saturn_agent_exec_success{instance="h", job="node", name="slow"}"#, 0.0),
+    ] {
+        receiver.ends_with(series, value).await?;
+    }
+    status_has(&agent, "script loud: it printed more than 1 MiB").await?;
+    agent.process()?.terminate().await?;
+    until("no child is left", async || {
+        let is_gone = |pid| std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default().is_empty();
+        ensure!(std::fs::read_to_string(agent.folder().join("children"))?.lines().all(is_gone));
+        Ok(())
+    })
+    .await?;
+    std::fs::set_permissions(
+        agent.folder().join("agent.yml"),
+        std::os::unix::fs::PermissionsExt::from_mode(0o666),
+    )?;
+    ensure!(
+        agent.says(&["check"]).await.is_err_and(|error| error.to_string().contains("other users can change"))
+    );
+    Ok(())
+}
