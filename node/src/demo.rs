@@ -3,10 +3,11 @@
 //! * `nodes.rs`: the children. They run this program with ordinary flags, and start again after they died.
 //! * `front.rs`: the address that visitors use. It passes requests to a node that answers, as a load balancer does, so that
 //!   the pages stay when a node dies.
-//! * `samples.rs`: what is written: the metrics of the nodes and of this host, and those of the shop.
-//! * `shop.rs`: the shop, which can break.
+//! * `agent.rs`: `saturn-agent`, which collects the metrics of the nodes, of this host and of the shop.
+//! * `shop.rs`: the shop, which can break; `samples.rs`: its metrics.
 //! * `inbox.rs`: the rules, and the messages of their alerts.
 
+mod agent;
 mod front;
 mod inbox;
 mod nodes;
@@ -31,7 +32,6 @@ use shop::Shop;
 
 const NODES: u16 = 3;
 const TENANT: &str = "demo";
-const SCRAPE_EVERY: Duration = Duration::from_secs(5);
 /// How often it is noticed that a node died.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The shop works for so long before it breaks by itself: time to look at it.
@@ -76,6 +76,7 @@ impl Options {
 /// What visitors see and change.
 struct Stage {
     nodes: Mutex<Nodes>,
+    agent: Mutex<Option<tokio::process::Child>>,
     shop: Mutex<Shop>,
     messages: Messages,
     http: reqwest::Client,
@@ -102,15 +103,18 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let stage = Arc::new(Stage {
         nodes: Mutex::new(Nodes::start(places, &format!("http://{door}"))?),
         shop: Mutex::new(Shop::new(clock::unix_ms())),
+        agent: Mutex::default(),
         messages: Messages::default(),
         http: http.context("cannot create an HTTP client")?,
     });
     front::open(door, &stage).await?;
     let outcome = tokio::select! {
         () = stop_asked.next() => Ok(()),
-        failed = play(&stage, door, is_new) => Err(failed),
+        failed = play(&stage, door, dir, is_new) => Err(failed),
     };
     say("\nStopping ...");
+    let agent = stage.agent.lock().take();
+    nodes::stop(agent.into_iter().collect()).await;
     let children = stage.nodes.lock().take_children();
     nodes::stop(children).await;
     if options.keep.is_some() {
@@ -163,14 +167,14 @@ fn free_port(wanted: u16, taken: &mut Vec<u16>) -> anyhow::Result<SocketAddr> {
     bail!("no free port at or above {wanted}")
 }
 
-/// Waits until the cluster is ready, says so, and then scrapes, and restarts nodes that died. Returns only on an error.
-async fn play(stage: &Stage, door: SocketAddr, is_new: bool) -> anyhow::Error {
+/// Waits until the cluster is ready, says so, and then restarts nodes that died. Returns only on an error.
+async fn play(stage: &Stage, door: SocketAddr, dir: &Path, is_new: bool) -> anyhow::Error {
     let began = async {
         nodes::wait_until_ready(stage).await?;
         if is_new {
             samples::write_past(stage).await.context("cannot store the past of the shop")?;
         }
-        samples::scrape(stage).await.context("cannot store the first scrape")?;
+        agent::start(stage, door, dir).await?;
         inbox::connect(stage, &format!("http://{door}/demo/inbox")).await
     };
     if let Err(error) = began.await {
@@ -179,33 +183,24 @@ async fn play(stage: &Stage, door: SocketAddr, is_new: bool) -> anyhow::Error {
     say(&introduction(&stage.nodes.lock(), door));
     let breaks_at = Instant::now() + BREAKS_AFTER;
     let mut has_broken = false;
-    let (mut scrapes, mut looks) = (tokio::time::interval(SCRAPE_EVERY), tokio::time::interval(LOOK_EVERY));
     loop {
-        tokio::select! {
-            _ = scrapes.tick() => {
-                if let Err(error) = samples::scrape(stage).await {
-                    say(&format!("Cannot store a scrape: {error:#}"));
-                }
-            }
-            _ = looks.tick() => {
-                if let Err(error) = stage.nodes.lock().look_after() {
-                    return error;
-                }
-                if !has_broken && Instant::now() > breaks_at {
-                    has_broken = true;
-                    stage.shop.lock().break_down();
-                    say("The payments of the shop have become slow. Who notices?");
-                }
-            }
+        tokio::time::sleep(LOOK_EVERY).await;
+        if let Err(error) = stage.nodes.lock().look_after() {
+            return error;
+        }
+        if !has_broken && Instant::now() > breaks_at {
+            has_broken = true;
+            stage.shop.lock().break_down();
+            say("The payments of the shop have become slow. Who notices?");
         }
     }
 }
 
-/// How the user can call `saturnctl`: it is built into the folder of this program.
-fn saturnctl() -> String {
-    let beside = std::env::current_exe().ok().map(|program| program.with_file_name("saturnctl"));
+/// How to call another program of Saturn: they are built into the folder of this one.
+fn beside(name: &str) -> String {
+    let beside = std::env::current_exe().ok().map(|program| program.with_file_name(name));
     let beside = beside.filter(|path| path.exists());
-    beside.map_or_else(|| "saturnctl".into(), |path| path.display().to_string())
+    beside.map_or_else(|| name.into(), |path| path.display().to_string())
 }
 
 fn introduction(nodes: &Nodes, door: SocketAddr) -> String {
@@ -237,6 +232,7 @@ On the command line:
 
   {ctl} --address http://{door} ring status
   {ctl} --address http://{door} query range 'rate(process_cpu_seconds_total[1m])'
+  {ctl} --address http://{door} agents
   {ctl} --address http://{door} doctor
   kill -9 $(pgrep -f 'node.id {victim}')
 
@@ -244,7 +240,7 @@ The answers stay complete without {victim}, which starts again after {restart} s
 
 Ctrl-C stops everything.
 "#,
-        ctl = saturnctl(),
+        ctl = beside("saturnctl"),
         victim = format!("demo-{NODES}"),
         restart = RESTART_AFTER.as_secs(),
     )

@@ -16,7 +16,7 @@ use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use super::{Stage, inbox};
+use super::{Stage, inbox, samples};
 
 /// Tells the pages that they are those of a demo.
 const MARK: HeaderName = HeaderName::from_static("saturn-demo");
@@ -35,6 +35,7 @@ pub(super) async fn open(address: SocketAddr, stage: &Arc<Stage>) -> anyhow::Res
     let routes = Router::new()
         .route("/demo/state", get(state))
         .route("/demo/inbox", post(inbox::take))
+        .route("/demo/metrics", get(samples::shop_page))
         .merge(changes)
         .fallback(pass_on)
         .with_state(Arc::clone(stage));

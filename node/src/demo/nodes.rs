@@ -208,7 +208,7 @@ pub(super) async fn send(
     }
 }
 
-/// Stops the nodes, and waits until they have ended.
+/// Stops processes, and waits until they have ended.
 pub(super) async fn stop(children: Vec<Child>) {
     for child in &children {
         let pid = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));

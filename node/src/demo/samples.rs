@@ -1,14 +1,17 @@
-//! What the demo writes: the metrics of its nodes, a few figures of this host, and those of the shop.
+//! The samples of the shop: the demo writes its past, and the agent scrapes its present.
 
+use std::sync::Arc;
+
+use axum::extract::State;
 use saturn_cluster::clock;
 use saturn_model::{Labels, Sample, TimestampMs};
+use saturn_proto::exposition::put_sample;
 use saturn_proto::remote_write::{put_metadata, put_time_series};
 use saturn_proto::snappy;
 
 use super::nodes::{Place, send};
 use super::shop::Shop;
 use super::{Stage, TENANT};
-use crate::process::exposition;
 
 /// The shop was open for so long before the demo began.
 const PAST_MS: i64 = 3 * 3_600_000;
@@ -53,38 +56,15 @@ pub(super) async fn write_past(stage: &Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes how everything is now.
-pub(super) async fn scrape(stage: &Stage) -> anyhow::Result<()> {
-    let now = TimestampMs(clock::unix_ms());
-    let mut request = Vec::new();
-    let mut put = |labels: &Labels, value: f64| {
-        put_time_series(&mut request, labels.iter(), &[Sample { timestamp: now, value }]);
-    };
-    let places: Vec<Place> = stage.nodes.lock().places().cloned().collect();
-    for Place { http, zone, .. } in places {
-        let instance = http.to_string();
-        let target = [("job", "saturn"), ("instance", instance.as_str()), ("zone", zone.as_str())];
-        let text = match stage.http.get(format!("http://{instance}/metrics")).send().await {
-            Ok(reply) => reply.text().await.ok(),
-            Err(_) => None,
-        };
-        let up = if text.is_some() { 1.0 } else { 0.0 };
-        put(&Labels::from_pairs(target.iter().copied().chain([("__name__", "up")]))?, up);
-        for line in text.iter().flat_map(|text| exposition::parse(text)) {
-            put(&line.series(&target)?, line.value);
-        }
+/// How the shop is now, for the agent to scrape.
+pub(super) async fn shop_page(State(stage): State<Arc<Stage>>) -> String {
+    let (mut shop, mut text) = (stage.shop.lock(), String::new());
+    shop.go_on_until(clock::unix_ms());
+    for (labels, value) in shop.figures() {
+        put_sample(&mut text, &labels, value);
+        text.push('\n');
     }
-    for (name, pairs, value) in host_figures() {
-        let pairs = pairs.iter().map(|(n, v)| (*n, v.as_str()));
-        let target = [("__name__", name), ("job", "host"), ("instance", "this-host")];
-        put(&Labels::from_pairs(pairs.chain(target))?, value);
-    }
-    {
-        let mut shop = stage.shop.lock();
-        shop.go_on_until(now.0);
-        shop.figures().iter().for_each(|(labels, value)| put(labels, *value));
-    }
-    write(stage, &request).await
+    text
 }
 
 /// Writes a request of remote-write to the first node that takes it.
@@ -112,64 +92,4 @@ async fn write(stage: &Stage, request: &[u8]) -> anyhow::Result<()> {
         }
     }
     Err(last_error)
-}
-
-type Figure = (&'static str, Vec<(&'static str, String)>, f64);
-
-/// Load, memory, CPU time, disks and network of this host, under the names that node_exporter gives them.
-fn host_figures() -> Vec<Figure> {
-    use procfs::{Current as _, CurrentSI as _};
-    let mut figures = disk_and_network_figures();
-    if let Ok(load) = procfs::LoadAverage::current() {
-        // The kernel gives two decimals; single precision would add noise to them.
-        let exact = |load: f32| (f64::from(load) * 100.0).round() / 100.0;
-        figures.push(("node_load1", vec![], exact(load.one)));
-        figures.push(("node_load5", vec![], exact(load.five)));
-    }
-    if let Ok(memory) = procfs::Meminfo::current() {
-        figures.push(("node_memory_MemTotal_bytes", vec![], memory.mem_total as f64));
-        let available = memory.mem_available.unwrap_or(memory.mem_free);
-        figures.push(("node_memory_MemAvailable_bytes", vec![], available as f64));
-    }
-    if let Ok(stat) = procfs::KernelStats::current() {
-        let ticks = procfs::ticks_per_second() as f64;
-        for (cpu, times) in stat.cpu_time.iter().enumerate() {
-            let modes = [
-                ("user", times.user),
-                ("system", times.system),
-                ("idle", times.idle),
-                ("iowait", times.iowait.unwrap_or_default()),
-            ];
-            for (mode, time) in modes {
-                let pairs = vec![("cpu", cpu.to_string()), ("mode", mode.to_owned())];
-                figures.push(("node_cpu_seconds_total", pairs, time as f64 / ticks));
-            }
-        }
-    }
-    figures
-}
-
-fn disk_and_network_figures() -> Vec<Figure> {
-    let mut figures: Vec<Figure> = Vec::new();
-    if let Ok(root) = rustix::fs::statvfs("/") {
-        let labels = || vec![("mountpoint", "/".to_owned()), ("fstype", "root".to_owned())];
-        figures.push(("node_filesystem_size_bytes", labels(), (root.f_blocks * root.f_frsize) as f64));
-        figures.push(("node_filesystem_avail_bytes", labels(), (root.f_bavail * root.f_frsize) as f64));
-    }
-    for disk in procfs::diskstats().unwrap_or_default() {
-        // Others are parts of disks, or files.
-        if disk.reads > 0
-            && !disk.name.starts_with("loop")
-            && !disk.name.ends_with(|end: char| end.is_ascii_digit())
-        {
-            let seconds = disk.time_in_progress as f64 / 1000.0;
-            figures.push(("node_disk_io_time_seconds_total", vec![("device", disk.name)], seconds));
-        }
-    }
-    for (device, counts) in procfs::net::dev_status().unwrap_or_default() {
-        let labels = || vec![("device", device.clone())];
-        figures.push(("node_network_receive_bytes_total", labels(), counts.recv_bytes as f64));
-        figures.push(("node_network_transmit_bytes_total", labels(), counts.sent_bytes as f64));
-    }
-    figures
 }

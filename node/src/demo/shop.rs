@@ -113,7 +113,7 @@ impl Shop {
                 put("http_request_duration_seconds_sum", &of, counts.seconds);
             }
         }
-        put("orders_waiting", &[], self.orders_waiting);
+        put("orders_waiting", &[("instance", INSTANCES[0])], self.orders_waiting);
         figures
     }
 

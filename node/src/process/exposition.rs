@@ -91,11 +91,6 @@ fn put_metric(family: &mut Value, line: &Line) {
     }
 }
 
-/// The samples of an exposition. Skips comments and invalid lines.
-pub(crate) fn parse(text: &str) -> impl Iterator<Item = Line> {
-    text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| Line::parse(line).ok())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,0 +1,64 @@
+//! The agent of the demo. It watches this host, and scrapes the nodes and the shop.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::{NODES, Stage, TENANT, beside};
+
+const FIRST_SAMPLES_WITHIN: Duration = Duration::from_secs(60);
+
+/// Returns when each of its sources has a sample.
+pub(super) async fn start(stage: &Stage, door: SocketAddr, dir: &Path) -> anyhow::Result<()> {
+    let describe = |node: &super::Place| {
+        (format!("http://{}", node.http), json!({"targets": [node.http], "labels": {"zone": node.zone}}))
+    };
+    let (endpoints, nodes): (Vec<_>, Vec<_>) = stage.nodes.lock().places().map(describe).unzip();
+    let config = json!({
+        "agent": {
+            "endpoints": endpoints, "tenant": TENANT, "interval": "5s", "heartbeat_interval": "15s",
+            "host": {"job": "host"}, "processes": {"top": 5}, "spool": {"path": "spool"},
+        },
+        "scrape_configs": [
+            {"job_name": "saturn", "static_configs": nodes},
+            {"job_name": "shop", "metrics_path": "/demo/metrics", "honor_labels": true, "static_configs": [{"targets": [door]}]},
+        ],
+    });
+    let (file, log) = (dir.join("agent.yml"), dir.join("agent.log"));
+    std::fs::write(&file, format!("{config:#}\n"))?;
+    let mut command = Command::new(beside("saturn-agent"));
+    command
+        .arg("--end-with-parent")
+        .arg("--config.file")
+        .arg(file)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null());
+    let child = command.stderr(std::fs::File::create(&log)?).process_group(0).kill_on_drop(true).spawn();
+    *stage.agent.lock() = Some(child.context("cannot start saturn-agent: install it beside this program")?);
+    let began = Instant::now();
+    loop {
+        let answer = stage
+            .http
+            .get(format!("http://{door}/api/v1/query?query=up"))
+            .send()
+            .await?
+            .json::<Value>()
+            .await;
+        if answer.is_ok_and(|answer| {
+            answer["data"]["result"].as_array().is_some_and(|found| found.len() >= usize::from(NODES) + 2)
+        }) {
+            return Ok(());
+        }
+        ensure!(
+            began.elapsed() < FIRST_SAMPLES_WITHIN,
+            "the agent delivers no samples: see its log, {}",
+            log.display()
+        );
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
