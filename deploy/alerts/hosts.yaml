@@ -1,4 +1,4 @@
-# Alert rules for hosts, over the metrics of node_exporter. What each one means and what to do: docs/alerts.md.
+# Alert rules for hosts, over the metrics of saturn-agent or node_exporter. What each one means and what to do: docs/alerts.md.
 #
 # severity: page    programs on the host fail, or will within hours: wake somebody.
 #           ticket  nobody notices yet: look at it on the next working day.
@@ -19,6 +19,16 @@ groups:
           summary: Host {{ $labels.instance }} is down
           description: Host {{ $labels.instance }} has not answered Prometheus for 5 minutes. The host, the network to it, or only node_exporter is down.
           runbook_url: docs/alerts.md#hostdown
+
+      - alert: HostSilent
+        # The cluster goes on writing this series, for 7 days or until the host is retired.
+        expr: time() - saturn_agent_last_seen_timestamp_seconds > 120
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: Host {{ $labels.instance }} is silent
+          description: The agent on host {{ $labels.instance }} was last heard {{ $value | humanizeDuration }} ago. The host, the network from it, or only the agent is down.
+          runbook_url: docs/alerts.md#hostsilent
 
       - alert: HostDiskFull
         # A full /boot only stops upgrades: HostDiskFillsUp reports it.
@@ -134,6 +144,23 @@ groups:
           summary: "{{ $labels.name }} on {{ $labels.instance }} has failed"
           description: The systemd unit {{ $labels.name }} on host {{ $labels.instance }} has failed, and systemd does not start it again.
           runbook_url: docs/alerts.md#hostservicefailed
+
+      - alert: HostAgentLosesSamples
+        expr: increase(saturn_agent_samples_total{result!="sent"}[1h]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: Samples of {{ $labels.instance }} were {{ $labels.result }}
+          description: '{{ $value | humanize }} samples of the agent on host {{ $labels.instance }} were {{ $labels.result }} in the last hour, and have not reached {{ $labels.receiver }}.'
+          runbook_url: docs/alerts.md#hostagentlosessamples
+
+      - alert: HostAgentSpoolFails
+        expr: saturn_agent_spool_usable == 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: The agent on {{ $labels.instance }} cannot write its spool
+          description: The agent on host {{ $labels.instance }} keeps samples only in memory. A restart during an outage loses them.
+          runbook_url: docs/alerts.md#hostagentspoolfails
 
       - alert: HostNetworkErrors
         # Tunnels count packets to absent peers as errors.

@@ -299,3 +299,21 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="HostRebooted", alertstate="firing", severity="info", instance="a"}', value: 1}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 155m, exp_samples: []}
+
+  - name: one agent is silent, one loses samples and one has no spool; a reboot does not count
+    interval: 1m
+    input_series:
+      - {series: 'saturn_agent_last_seen_timestamp_seconds{instance="a"}', values: '0+60x10 600x20'}
+      - {series: 'saturn_agent_last_seen_timestamp_seconds{instance="b"}', values: '0+60x16 960x3 1260+60x10'}
+      - {series: 'saturn_agent_samples_total{instance="b", result="sent"}', values: '0+100x30'}
+      - {series: 'saturn_agent_samples_total{instance="b", result="dropped"}', values: '0x30'}
+      - {series: 'saturn_agent_samples_total{instance="c", result="refused"}', values: '0+1x30'}
+      - {series: 'saturn_agent_spool_usable{instance="b"}', values: '1x30'}
+      - {series: 'saturn_agent_spool_usable{instance="d"}', values: '0x30'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="HostSilent", alertstate="firing", severity="page", instance="a"}', value: 1}
+          - {labels: 'ALERTS{alertname="HostAgentLosesSamples", alertstate="firing", severity="ticket", instance="c", result="refused"}', value: 1}
+          - {labels: 'ALERTS{alertname="HostAgentSpoolFails", alertstate="firing", severity="ticket", instance="d"}', value: 1}

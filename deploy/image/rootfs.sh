@@ -16,7 +16,7 @@ echo 'saturn:x:65532:65532:Saturn:/data:/bin/false' >"$root/etc/passwd"
 echo 'saturn:x:65532:' >"$root/etc/group"
 # Without this, the system library asks the name server even for localhost.
 echo 'hosts: files dns' >"$root/etc/nsswitch.conf"
-for program in saturn saturnctl; do
+for program in saturn saturnctl saturn-agent; do
     strip --strip-debug -o "$root/bin/$program" "$binaries/$program"
     for library in $(ldd "$binaries/$program" | grep -o '/[^ ]*'); do
         install -D "$library" "$root$library"

@@ -1,6 +1,6 @@
 //! `cargo xtask dist`: the packages of a release, from binaries that are built already.
 //!
-//! The archive holds what a host needs, and the Debian package holds the same. The debug information is in an archive of
+//! The archive holds what a host needs, and the two Debian packages hold the same. The debug information is in an archive of
 //! its own: with it, a backtrace, `perf` and `gdb` name the lines of the source.
 
 use std::fs;
@@ -10,11 +10,14 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail, ensure};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const PROGRAMS: [&str; 2] = ["saturn", "saturnctl"];
+const PROGRAMS: [&str; 3] = ["saturn", "saturnctl", "saturn-agent"];
 /// What the archive holds besides the programs: what an installation needs, and what there is to read.
-const FILES: [&str; 6] = [
+const FILES: [&str; 9] = [
     "deploy/systemd/saturn.service",
     "deploy/systemd/saturn.yml",
+    "deploy/systemd/saturn-agent.service",
+    "deploy/systemd/agent.yml",
+    "deploy/alerts",
     "LICENSE",
     "README.md",
     "CHANGELOG.md",
@@ -97,7 +100,9 @@ fn archive(folder: &Path, name: &str, file: &Path) -> Result<()> {
 fn debian_package(root: &Path, release: &Path, out: &Path) -> Result<()> {
     let debian = release.join("debian");
     run(Command::new("cp").arg("-r").arg(root.join("deploy/debian")).arg(&debian))?;
-    fs::rename(release.join("saturn.service"), debian.join("service"))?;
+    for unit in ["saturn.service", "saturn-agent.service"] {
+        fs::rename(release.join(unit), debian.join(unit))?;
+    }
     // The package's date is that of the commit, so that the same commit makes the same package.
     let date = run(Command::new("git").args(["log", "-1", "--format=%cD"]).current_dir(root))?;
     let maintainer = fs::read_to_string(debian.join("control"))?;

@@ -77,6 +77,23 @@ frontends:
     maxReplicas: 10
     targetCPUUtilizationPercentage: 70
 
+agent:
+  # -- An agent on each Kubernetes node, for the host, its containers, and its pods with the annotation prometheus.io/scrape. It can read the host's files,
+  # so the namespace must allow privileged pods.
+  enabled: false
+  # -- Name of a secret whose key `key` is an API key that may write. Empty: the name of the DaemonSet.
+  keySecret: ""
+  # -- More for its configuration file: {agent: {labels: {cluster: prod}}, scrape_configs: [...]}.
+  config: {}
+  resources:
+    requests:
+      cpu: 10m
+      memory: 32Mi
+    limits:
+      memory: 256Mi
+  nodeSelector: {kubernetes.io/os: linux}
+  tolerations: [{operator: Exists}]
+
 service:
   type: ClusterIP
   port: 9090
@@ -114,7 +131,7 @@ serviceMonitor:
 prometheusRule:
   # -- Alert rules for the Prometheus Operator.
   enabled: false
-  # -- Also install rules for hosts, over the metrics of node_exporter. kube-prometheus-stack has its own.
+  # -- Also install rules for hosts, over the metrics of the agent or of node_exporter. kube-prometheus-stack has its own.
   hosts: false
   # -- Also install the alert Watchdog, which always fires, for a dead man's switch. kube-prometheus-stack has its own.
   watchdog: false

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::peer_binary;
+use saturn_chaos_tests::{Agent, peer_binary};
 use serde_json::Value;
 
 /// Versions of Kubernetes, each with the `helm` of its time.
@@ -60,9 +60,12 @@ pub(super) fn validate(text: &str, version: &str) -> Result<()> {
 /// What the policy `restricted` of Kubernetes wants, and what else a pod should have.
 fn check_pod(name: &str, pod: &Value) -> Result<()> {
     let security = &pod["securityContext"];
-    ensure!(security["runAsNonRoot"] == true && security["runAsUser"] == 65532, "{name}: {security}");
     ensure!(security["seccompProfile"]["type"] == "RuntimeDefault", "{name}: {security}");
-    ensure!(pod["automountServiceAccountToken"] == false, "{name} can use the API of Kubernetes");
+    // The agent is there to look at the host and its pods.
+    if !name.contains("DaemonSet") {
+        ensure!(security["runAsNonRoot"] == true && security["runAsUser"] == 65532, "{name}: {security}");
+        ensure!(pod["automountServiceAccountToken"] == false, "{name} can use the API of Kubernetes");
+    }
     for container in pod["containers"].as_array().context("containers")? {
         let security = &container["securityContext"];
         ensure!(security["readOnlyRootFilesystem"] == true, "{name}: {container}");
@@ -109,6 +112,26 @@ fn what_the_chart_makes_is_valid_and_safe() -> Result<()> {
             ensure!(pods >= 2, "{example:?} has {pods} kinds of pods");
         }
     }
+    Ok(())
+}
+
+#[test]
+fn the_agent_takes_the_configuration_of_the_chart() -> Result<()> {
+    let objects = objects(&rendered(
+        "1.35",
+        &["--set=agent.enabled=true,tls.secret=tls,agent.config.agent.interval=5s"],
+    )?)?;
+    let file =
+        objects.iter().find_map(|object| object["data"]["agent.yml"].as_str()).context("no configuration")?;
+    ensure!(file.contains("https://my-saturn.metrics.svc:9090") && file.contains("interval: 5s"), "{file}");
+    let agent = Agent::new(serde_saphyr::from_str(file)?)?;
+    let variables =
+        [("NODE_NAME", "n1"), ("KUBERNETES_SERVICE_HOST", "127.0.0.1"), ("KUBERNETES_SERVICE_PORT", "1")];
+    let output = agent.command().arg("targets").envs(variables).output()?;
+    ensure!(
+        output.status.success() && String::from_utf8_lossy(&output.stderr).contains("of job kubernetes-pods"),
+        "{output:?}"
+    );
     Ok(())
 }
 

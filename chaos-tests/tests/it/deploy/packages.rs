@@ -12,7 +12,7 @@ use super::chart::{objects, validate};
 /// What systemd runs once the small Debian is up. How this ends is how the system ends.
 const UNIT: &str = "[Service]
 Type=oneshot
-ExecStart=sh -c 'sh -ex /life.sh >/said 2>&1; ended=$?; journalctl --unit=saturn >>/said; systemctl exit $ended'
+ExecStart=sh -c 'sh -ex /life.sh >/said 2>&1; ended=$?; journalctl --unit=saturn --unit=saturn-agent >>/said; systemctl exit $ended'
 ";
 
 /// Boots the system in the folder `$0`. It gets control groups of its own, because two systems in the same one would stop
@@ -45,6 +45,19 @@ test "$(stat --format=%U:%a /var/lib/saturn)" = saturn:700
 systemd-analyze verify saturn.service
 systemd-analyze security --threshold=15 saturn.service >/dev/null
 systemctl reload saturn
+
+: The agent works as it is installed, and its confinement hides nothing.
+dpkg --install /saturn-agent.deb
+sed -i 's/^agent:/&\n  interval: 1s/' /etc/saturn-agent/agent.yml
+systemctl enable --now saturn-agent
+until saturnctl query instant 'node_filesystem_readonly{mountpoint="/"} + on (job) 0 * node_load1' | grep ' => 0 '; do sleep 1; done
+saturn-agent status | grep ' sent'
+systemd-analyze verify saturn-agent.service
+systemd-analyze security --threshold=25 saturn-agent.service >/dev/null
+systemctl reload saturn-agent
+saturnctl rules load /usr/share/saturn/alerts/hosts.yaml
+dpkg --purge saturn-agent
+test ! -e /var/lib/saturn-agent
 
 : An upgrade restarts a node that runs, and only such a one.
 before=$(process)
@@ -79,9 +92,11 @@ fn run(command: &mut Command) -> Result<String> {
 fn make(folder: &Path) -> Result<PathBuf> {
     let (binaries, packages) = (folder.join("bin"), folder.join("dist"));
     std::fs::create_dir(&binaries)?;
-    let SaturnBinaries { saturn, saturnctl } = SaturnBinaries::locate();
+    let built = SaturnBinaries::locate();
     // To pack their debug information as well would take half a minute.
-    for (program, name) in [(saturn, "saturn"), (saturnctl, "saturnctl")] {
+    for (program, name) in
+        [(built.agent(), "saturn-agent"), (built.saturn, "saturn"), (built.saturnctl, "saturnctl")]
+    {
         run(Command::new("strip").arg("--strip-debug").arg("-o").arg(binaries.join(name)).arg(program))?;
     }
     let test = std::env::current_exe()?;
@@ -99,9 +114,11 @@ fn live(packages: &Path, root: &Path) -> Result<()> {
     ensure!(debian.is_dir(), "{} is missing: run `xtask/install-deps.sh test` as root", debian.display());
     run(Command::new("cp").arg("-a").arg(&debian).arg(root))?;
     for package in std::fs::read_dir(packages)? {
-        let package = package?.path();
-        if package.extension().is_some_and(|ending| ending == "deb") {
-            std::fs::copy(&package, root.join("saturn.deb"))?;
+        let package = package?;
+        if let Some((name, _)) =
+            package.file_name().to_string_lossy().strip_suffix(".deb").and_then(|stem| stem.split_once('_'))
+        {
+            std::fs::copy(package.path(), root.join(format!("{name}.deb")))?;
         }
     }
     std::fs::write(root.join("life.sh"), LIFE)?;

@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use super::chart::{objects, rendered};
 use crate::alerting::{Inbox, configure, set_rules};
+use crate::senders::shows;
 use crate::tools::demo;
 
 /// How long a metric may take to appear: some need two scrapes, or something that happens every now and then.
@@ -98,8 +99,8 @@ fn panel_queries() -> Result<Vec<(String, String)>> {
 /// The metrics of nodes that a query names.
 fn metrics_in(query: &str) -> impl Iterator<Item = &str> {
     let words = query.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    // Usage of tenants is written down, and not scraped.
-    let words = words.filter(|word| !word.starts_with("saturn_usage_"));
+    // Usage of tenants is written down, and not scraped. The test of the demo looks for the metrics of agents.
+    let words = words.filter(|word| !word.starts_with("saturn_usage_") && !word.starts_with("saturn_agent_"));
     words.filter(|word| word.starts_with("saturn_") || word.starts_with("process_"))
 }
 
@@ -285,7 +286,11 @@ async fn each_panel_shows_something_on_the_demo() -> Result<()> {
     }
     // Saturn understands the rules as well.
     for rule in rules()? {
-        endpoint.query(rule["expr"].as_str().context("no query")?, now_ms()).await?.complete()?;
+        let query = rule["expr"].as_str().context("no query")?;
+        endpoint.query(query, now_ms()).await?.complete()?;
+        for metric in query.split([' ', '(', '{']).filter(|word| word.starts_with("saturn_agent_")) {
+            shows(&endpoint, &format!("group({metric})"), "1").await?;
+        }
     }
     demo.signal(Signal::Interrupt)?;
     let status = demo.wait_end(END_LIMIT).await?;
