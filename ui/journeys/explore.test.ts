@@ -11,6 +11,9 @@ test('from the first visit to a graph, a closer look, and a link to it', async (
   await editor.click();
   await page.keyboard.type('rate(http_requests_t');
   await page.getByRole('option', { name: /^http_requests_total/ }).waitFor();
+  // The editor ignores Enter while its list is out of date, and for 75 ms after it opens.
+  await page.locator('.cm-tooltip-autocomplete:not(.cm-tooltip-autocomplete-disabled)').waitFor();
+  await page.waitForTimeout(200);
   await page.keyboard.press('Enter');
   await page.keyboard.type('[1m]');
   await page.keyboard.press('Control+Enter');
