@@ -95,6 +95,10 @@ impl Cipher {
                 key.decrypt(&XNonce::from(*nonce), Payload { msg: encrypted, aad: &place }).ok()
             };
             if !self.encrypts() {
+                // Nobody should look for a key because that one bit has flipped.
+                if self.unpack((name, offset), &[&[kind & !ENCRYPTED], rest].concat()).is_ok() {
+                    return Err(damaged("its first byte is wrong"));
+                }
                 return Err(ArchiveError::Encrypted(name.to_owned()));
             }
             let reason = "it was encrypted with another key, or changed";
@@ -142,6 +146,14 @@ mod tests {
             prop_assert!(is_noticed(PLACE, &packed[..at.index(packed.len())]));
             prop_assert!(is_noticed(("a/c", 7), &packed) && is_noticed(("a/b", 8), &packed));
         }
+    }
+
+    #[test]
+    fn a_piece_that_only_claims_to_be_encrypted_is_damaged() {
+        let mut packed =
+            Cipher::default().pack(PLACE, b"a piece that is longer than a nonce").expect("packed");
+        packed[0] ^= ENCRYPTED;
+        assert!(matches!(Cipher::default().unpack(PLACE, &packed), Err(ArchiveError::Damaged { .. })));
     }
 
     #[test]
