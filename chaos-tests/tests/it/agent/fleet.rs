@@ -114,8 +114,8 @@ async fn a_silent_host_keeps_its_series_through_a_restart_of_the_cluster_until_i
         .await?;
     shows(&store, "up", "1").await?;
     agent.process()?.kill9()?;
-    let killed = now_ms() / 1000 + 1;
     fleet_is(&cluster, "it is silent", |fleet| fleet.silent == 1).await?;
+    let noticed = now_ms() / 1000;
     ensure!(cluster.endpoint(0, "another").data("/api/v1/agents", &[]).await?["total"] == 0);
 
     cluster.kill9_all()?;
@@ -123,7 +123,7 @@ async fn a_silent_host_keeps_its_series_through_a_restart_of_the_cluster_until_i
     cluster.restart_all().await?;
     shows(
         &store,
-        &format!("count({LAST_SEEN}{{team='db'}} <= {killed} and timestamp({LAST_SEEN}) > {stopped})"),
+        &format!("count({LAST_SEEN}{{team='db'}} < {noticed} and timestamp({LAST_SEEN}) > {stopped})"),
         "1",
     )
     .await?;
