@@ -265,7 +265,7 @@ pub(crate) struct Remote {
 
 impl Default for Remote {
     fn default() -> Self {
-        Self { enabled: true, allow: Vec::new(), probation: Time::seconds(180) }
+        Self { enabled: true, allow: Vec::new(), probation: Time::seconds(150) }
     }
 }
 

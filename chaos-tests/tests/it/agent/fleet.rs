@@ -14,7 +14,7 @@ use crate::tools::pages::travel;
 /// Those who name no tenant have this one.
 const TENANT: &str = "anonymous";
 
-/// With times that are 20 times shorter than the default ones, unless `SATURN_TEST_REAL_TIME` is set.
+/// With times that are about 20 times shorter than the default ones, unless `SATURN_TEST_REAL_TIME` is set.
 fn start(cluster: &Cluster, number: usize) -> Result<Agent> {
     let mut settings = match std::env::var_os("SATURN_TEST_REAL_TIME") {
         Some(_) => json!({}),
