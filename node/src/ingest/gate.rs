@@ -77,3 +77,28 @@ impl Gate {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn backlogs_wait_while_there_is_a_line_and_stay_slow_after_it() {
+        let gate = Gate::new(&mut Registry::default());
+        let a_moment_later = || {
+            gate.follow().now_or_never();
+            (gate.is_busy(), gate.replay_rate())
+        };
+        let standing = Standing {
+            tenant: saturn_model::TenantId::new("t").expect("valid"),
+            is_critical: false,
+            running_max: usize::MAX,
+        };
+        let places: Vec<_> = (0..=gate.cores).map(|_| gate.place(standing.clone())).collect();
+        assert_eq!([a_moment_later(), a_moment_later()], [(false, 10), (true, 2)]);
+        drop(places);
+        assert_eq!(a_moment_later(), (false, 2));
+    }
+}
