@@ -195,6 +195,18 @@ impl Config {
         self.agent.host.job.as_deref().unwrap_or("node")
     }
 
+    pub(crate) fn warn_of_open_secrets(&self) {
+        let receivers = self.remote_write.iter().map(|receiver| &receiver.http).chain([&self.agent.http]);
+        for file in receivers
+            .chain(self.scrape_configs.iter().flat_map(Job::clients))
+            .flat_map(http::Http::secret_files)
+        {
+            if file.metadata().is_ok_and(|file| file.mode() & 0o026 != 0) {
+                tracing::warn!(file = %file.display(), "other users can read or change this secret: use chmod 0640");
+            }
+        }
+    }
+
     pub(crate) fn warn_of_ignored_keys(&self) {
         let Global {
             evaluation_interval, rule_query_offset, query_log_file, scrape_failure_log_file, ..

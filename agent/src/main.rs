@@ -106,6 +106,7 @@ impl Cli {
             config::ensure_trusted(file)?;
         }
         config.warn_of_ignored_keys();
+        config.warn_of_open_secrets();
         Ok((text, config))
     }
 

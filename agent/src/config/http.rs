@@ -87,18 +87,17 @@ impl Tls {
 }
 
 impl Http {
-    pub(super) fn names_files(&self) -> bool {
-        let mut files = vec![&self.bearer_token_file];
-        files.extend(self.tls_config.files());
+    pub(super) fn secret_files(&self) -> impl Iterator<Item = &PathBuf> {
+        let mut files = vec![&self.bearer_token_file, &self.tls_config.key_file];
         files.extend(self.basic_auth.iter().flat_map(|basic| [&basic.username_file, &basic.password_file]));
         files.extend(self.authorization.iter().map(|other| &other.credentials_file));
-        files.extend(
-            self.oauth2
-                .iter()
-                .flat_map(|oauth2| oauth2.tls_config.files().into_iter().chain([&oauth2.client_secret_file])),
-        );
-        files.into_iter().any(Option::is_some)
-            || self.http_headers.values().any(|header| !header.files.is_empty())
+        files.extend(self.oauth2.iter().map(|oauth2| &oauth2.client_secret_file));
+        files.into_iter().flatten().chain(self.http_headers.values().flat_map(|header| &header.files))
+    }
+
+    pub(super) fn names_files(&self) -> bool {
+        let tls = self.oauth2.iter().map(|oauth2| &oauth2.tls_config).chain([&self.tls_config]);
+        self.secret_files().chain(tls.flat_map(Tls::files).flatten()).next().is_some()
     }
 
     pub(super) fn has_credentials(&self) -> bool {

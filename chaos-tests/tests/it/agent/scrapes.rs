@@ -321,5 +321,7 @@ async fn targets_are_verified_and_get_the_credentials_of_the_moment() -> Result<
         })
         .await?;
     }
+    std::fs::set_permissions(folder.join("token"), std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
+    ensure!(String::from_utf8(agent.command().arg("check").output()?.stderr)?.contains("file=token"));
     Ok(())
 }
