@@ -22,7 +22,6 @@ use saturn_proto::senders::{
 use sha2::{Digest as _, Sha256};
 
 use super::Pushed;
-use super::totals::IDLE_MS_MAX;
 use crate::client::{header, text_or_file};
 use crate::clock;
 use crate::config::agent::Gateway as Settings;
@@ -230,9 +229,7 @@ impl Gateway {
         format.decode(&encoding.unpack(&body, BYTES_MAX, &self.memory.take_nothing())?, &mut points)?;
         let (deltas, others): (Vec<_>, _) =
             series_of(&points).partition(|(_, point)| matches!(point.kind, Kind::Delta(_)));
-        deltas.into_iter().for_each(|(series, point)| {
-            self.pushed.totals.borrow_mut().add(series, point, IDLE_MS_MAX, outlet)
-        });
+        self.pushed.totals.borrow_mut().add_once(deltas, outlet);
         self.pushed.take(others, lane);
         check_disk()?;
         let syncs: Vec<_> = spools().map(|spool| spool.syncing()).collect();

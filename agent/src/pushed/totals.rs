@@ -16,7 +16,7 @@ use crate::saved;
 
 const SERIES_MAX: usize = 20_000;
 /// A series ends when it was silent for so long.
-pub(super) const IDLE_MS_MAX: i64 = 5 * 60_000;
+const IDLE_MS_MAX: i64 = 5 * 60_000;
 
 struct Total {
     series: Series,
@@ -71,6 +71,18 @@ impl Totals {
         this
     }
 
+    /// Adds the deltas of a request, which its sender may repeat. As on a node, a delta counts only if it is newer than its total.
+    pub(super) fn add_once(&mut self, mut deltas: Vec<(Series, Point)>, outlet: &Outlet) {
+        deltas.sort_by_key(|(_, point)| point.time_ms);
+        for (series, point) in deltas {
+            if self.totals.get(&series.labels).is_some_and(|total| point.time_ms <= total.point.time_ms) {
+                outlet.health.count("deltas_ignored_total", 1);
+            } else {
+                self.add(series, point, IDLE_MS_MAX, outlet);
+            }
+        }
+    }
+
     /// Adds a delta, or sets any other value. The series then goes on for so long.
     pub(super) fn add(&mut self, series: Series, mut point: Point, life_ms: i64, outlet: &Outlet) {
         let Some(value) = point.value.as_ref().filter(|value| value.sum().is_finite()) else { return };
@@ -84,10 +96,6 @@ impl Totals {
                 );
             }
             Some(total) if matches!(point.kind, Kind::Delta(_)) => {
-                // Its sender has tried again.
-                if total.time_ms == point.time_ms {
-                    return;
-                }
                 if let Some(sum) = total.value.as_ref().and_then(|total| sum(total, value)) {
                     (point.value, point.start_ms) = (Some(sum), total.start_ms);
                 }

@@ -72,6 +72,26 @@ async fn a_site_sends_through_two_gateways_while_the_cluster_and_then_one_of_the
 }
 
 #[tokio::test]
+async fn a_gateway_counts_a_repeated_batch_of_deltas_once() -> Result<()> {
+    let (receiver, listen, began_ms) = (Receiver::start().await?, free_address(), now_ms());
+    let mut config = receiver.config(json!([]));
+    config["agent"]["gateway"] = json!({"listen": listen});
+    let _agent = Agent::start(config)?;
+    let gateway = Endpoint::plain(&format!("http://{listen}"));
+    until("the gateway listens", async || gateway.get("/", &[]).await.map(drop)).await?;
+    for batch in [[2, 1], [2, 1], [10, 20]] {
+        let points = batch.map(|n| json!({"timeUnixNano": format!("{}000000", began_ms + n), "asDouble": n}));
+        let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": points});
+        let body =
+            json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "orders", "sum": sum}]}]}]});
+        let request = gateway.request("POST", "/v1/metrics")?.header("content-type", "application/json");
+        ensure!(gateway.send(request.body(body.to_string())).await?.status == 200);
+    }
+    receiver.ends_with("orders_total", 33.0).await?;
+    receiver.ends_with("saturn_agent_deltas_ignored_total", 2.0).await
+}
+
+#[tokio::test]
 async fn totals_of_statsd_and_of_aggregates_go_on_after_a_kill() -> Result<()> {
     let (receiver, listen, count) =
         (Receiver::start().await?, free_address(), Arc::new(AtomicUsize::new(100)));
