@@ -108,7 +108,12 @@ impl Receiver {
             self.synced_at.set(Instant::now());
             let spool = self.lanes.spool.borrow();
             if spool.has_backlog() {
-                tokio::task::spawn_blocking(spool.syncing());
+                let sync = spool.syncing();
+                tokio::task::spawn_blocking(move || {
+                    if let Err(error) = sync() {
+                        tracing::warn!(%error, "cannot sync the spool, so a power cut may lose samples: check its disk");
+                    }
+                });
             }
         }
     }

@@ -46,7 +46,9 @@ impl<E: Into<DecodeError>> From<E> for Refused {
                 Self(StatusCode::PAYLOAD_TOO_LARGE, error.to_string())
             }
             DecodeError::Wire(error) => Self(StatusCode::BAD_REQUEST, error.to_string()),
-            DecodeError::OutOfMemory(_) => unavailable("the gateway has too many requests at once"),
+            DecodeError::OutOfMemory(_) => {
+                unavailable("the gateway has too many requests at once: try again later")
+            }
         }
     }
 }
@@ -126,12 +128,18 @@ fn written(points: &Points) -> Response {
 
 impl Gateway {
     fn admit(&self, headers: &HeaderMap) -> Result<(), Refused> {
-        let token = text_or_file(&None, &self.token_file)
-            .map_err(|_| unavailable("the gateway cannot read its bearer_token_file"))?;
+        let token = text_or_file(&None, &self.token_file).map_err(|_| {
+            unavailable(
+                "the gateway cannot read agent.gateway.bearer_token_file: check that file on its host",
+            )
+        })?;
         if token.is_some_and(|token| {
             Sha256::digest(format!("Bearer {token}")) != Sha256::digest(header(headers, "authorization"))
         }) {
-            return Err(Refused(StatusCode::UNAUTHORIZED, "the gateway needs its bearer token".into()));
+            return Err(Refused(
+                StatusCode::UNAUTHORIZED,
+                "missing or wrong bearer token: send the one in agent.gateway.bearer_token_file".into(),
+            ));
         }
         let tenant = header(headers, "x-scope-orgid");
         if !tenant.is_empty() && self.pushed.outlet.config.agent.tenant.as_deref() != Some(tenant) {
@@ -215,14 +223,17 @@ impl Gateway {
         let outlet = &self.pushed.outlet;
         let spools = || outlet.receivers.iter().map(|receiver| receiver.lanes.spool.borrow());
         let check_disk = || {
-            spools()
-                .all(|spool| spool.is_on_disk())
-                .then_some(())
-                .ok_or_else(|| unavailable("the gateway cannot write to its spool"))
+            spools().all(|spool| spool.is_on_disk()).then_some(()).ok_or_else(|| {
+                unavailable(
+                    "the gateway cannot write to its spool: `saturn-agent status` on its host says why",
+                )
+            })
         };
         check_disk()?;
         if spools().any(|spool| spool.is_nearly_full()) {
-            return Err(unavailable("the spool of the gateway is full (agent.spool.max_bytes)"));
+            return Err(unavailable(
+                "the spool of the gateway is full: restore its delivery, or raise agent.spool.max_bytes",
+            ));
         }
         let mut points =
             Points::new(Arc::default(), clock::now_ms(), (BYTES_MAX, self.memory.take_nothing()));

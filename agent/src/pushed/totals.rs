@@ -92,7 +92,7 @@ impl Totals {
                 let name = series.labels.metric_name();
                 return outlet.health.complain(
                     "pushed series",
-                    format!("there are {SERIES_MAX}, so new ones such as {name} are refused"),
+                    format!("there are {SERIES_MAX}, so new ones such as {name} are refused: send fewer label values"),
                 );
             }
             Some(total) if matches!(point.kind, Kind::Delta(_)) => {
