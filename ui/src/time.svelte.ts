@@ -117,3 +117,9 @@ export function ago(time: string | number): string {
   const unit = ['y', 'd', 'h', 'm', 's'].find((unit) => seconds >= (SECONDS[unit] ?? 1)) ?? 's';
   return `${Math.floor(seconds / (SECONDS[unit] ?? 1))}${unit}`;
 }
+
+/** Repeats something while the page is visible. Returns the function that stops it. */
+export function poll(action: () => unknown, everyMs: number): () => void {
+  const timer = setInterval(() => document.hidden || void action(), everyMs);
+  return () => clearInterval(timer);
+}

@@ -13,7 +13,7 @@
   import Notice from '../parts/Notice.svelte';
   import Wide from '../parts/Wide.svelte';
   import { may } from '../session.svelte';
-  import { ago, time } from '../time.svelte';
+  import { ago, poll, time } from '../time.svelte';
   import { type Alert, alertsNow, areSame, groups, type Group, type HistoryEvent } from './alerts';
   import Care from './Care.svelte';
   import SilenceMaker from './SilenceMaker.svelte';
@@ -88,8 +88,7 @@
   $effect(() => {
     void time.range;
     void look();
-    const timer = setInterval(() => document.hidden || void look(), RENEW_MS);
-    return () => clearInterval(timer);
+    return poll(look, RENEW_MS);
   });
 
   $effect(() => {

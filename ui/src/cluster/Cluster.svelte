@@ -5,7 +5,7 @@
   import Notice from '../parts/Notice.svelte';
   import Wide from '../parts/Wide.svelte';
   import { maySeeCluster } from '../session.svelte';
-  import { durationText, localTime } from '../time.svelte';
+  import { durationText, localTime, poll } from '../time.svelte';
   import MemberTable from './MemberTable.svelte';
   import Ring from './Ring.svelte';
   import type { Entry, RingReport, Shard } from './report';
@@ -37,8 +37,7 @@
 
   $effect(() => {
     void look();
-    const timer = setInterval(() => document.hidden || void look(), RENEW_MS);
-    return () => clearInterval(timer);
+    return poll(look, RENEW_MS);
   });
 
   const versions = $derived([...new Set(ring?.members.map(({ version }) => version).filter(Boolean))]);

@@ -7,7 +7,7 @@
   import Wide from '../parts/Wide.svelte';
   import { link } from '../place.svelte';
   import { currentTenant } from '../session.svelte';
-  import { ago } from '../time.svelte';
+  import { ago, poll } from '../time.svelte';
   import { type FleetReport, troubles } from './report';
 
   const RENEW_MS = 5000;
@@ -33,8 +33,7 @@
 
   $effect(() => {
     void look();
-    const timer = setInterval(() => document.hidden || void look(), RENEW_MS);
-    return () => clearInterval(timer);
+    return poll(look, RENEW_MS);
   });
 </script>
 

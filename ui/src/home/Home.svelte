@@ -7,6 +7,7 @@
   import Notice from '../parts/Notice.svelte';
   import { link } from '../place.svelte';
   import { currentTenant, maySeeCluster, session } from '../session.svelte';
+  import { poll } from '../time.svelte';
   import Senders from './Senders.svelte';
 
   const RENEW_MS = 10_000;
@@ -33,8 +34,7 @@
 
   $effect(() => {
     look();
-    const timer = setInterval(() => document.hidden || look(), RENEW_MS);
-    return () => clearInterval(timer);
+    return poll(look, RENEW_MS);
   });
   void get<{ dashboards: typeof dashboards }>('api/v1/dashboards').then(
     ({ data }) => (dashboards = data.dashboards),

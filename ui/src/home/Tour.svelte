@@ -8,7 +8,7 @@
   import { toColumns, type Columns } from '../charts/series';
   import Notice from '../parts/Notice.svelte';
   import { link } from '../place.svelte';
-  import { localTime } from '../time.svelte';
+  import { localTime, poll } from '../time.svelte';
 
   interface State {
     nodes: { id: string; zone: string; startsInSeconds: number | null }[];
@@ -54,8 +54,7 @@
 
   $effect(() => {
     void look();
-    const timer = setInterval(() => document.hidden || void look(), RENEW_MS);
-    return () => clearInterval(timer);
+    return poll(look, RENEW_MS);
   });
 </script>
 

@@ -7,7 +7,7 @@
   import RefreshCw from '@lucide/svelte/icons/refresh-cw';
   import ZoomOut from '@lucide/svelte/icons/zoom-out';
   import { change, place } from '../place.svelte';
-  import { durationText, localTime, parseTime, showRange, tick, time, zoom } from '../time.svelte';
+  import { durationText, localTime, parseTime, poll, showRange, tick, time, zoom } from '../time.svelte';
   import Menu from './Menu.svelte';
 
   const QUICK: [string, string][] = [
@@ -64,8 +64,7 @@
 
   $effect(() => {
     if (time.refresh === 0) return;
-    const timer = setInterval(() => document.hidden || tick(), time.refresh * 1000);
-    return () => clearInterval(timer);
+    return poll(tick, time.refresh * 1000);
   });
 </script>
 
