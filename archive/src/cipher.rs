@@ -7,8 +7,8 @@
 //! | content | n | |
 //! | tag or checksum | 16 or 4 | of XChaCha20-Poly1305, or CRC-32C of the content and its place |
 //!
-//! A piece belongs to its place, which is the name of the object and the offset there: whoever can write to the store can remove pieces, but
-//! not exchange them.
+//! A piece belongs to its place, which is the name of the object and the offset there, so it cannot be moved. Pieces without encryption are read
+//! also when there is a key: whoever can write to the store can forge those.
 
 use chacha20poly1305::aead::{Aead as _, Payload};
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
