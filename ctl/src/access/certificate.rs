@@ -74,8 +74,8 @@ pub(crate) fn run(command: &CertificateCommand, output: Output) -> anyhow::Resul
 }
 
 fn create(dir: &Path, hosts: &[String], expires: Duration) -> anyhow::Result<Created> {
-    let today = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC);
-    let day = |time: &jiff::Zoned| {
+    let today = jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::UTC);
+    let day = |time: &jiff::ZonedDateTime| {
         let (month, day) = (time.month().unsigned_abs(), time.day().unsigned_abs());
         rcgen::date_time_ymd(time.year().into(), month, day)
     };

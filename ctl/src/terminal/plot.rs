@@ -116,7 +116,7 @@ fn join(from: (usize, usize), to: (usize, usize), mut dot: impl FnMut(usize, usi
 
 fn clock(seconds: f64, zone: &TimeZone) -> String {
     let time = Timestamp::from_second(seconds as i64).unwrap_or_default();
-    time.to_zoned(zone.clone()).strftime("%m-%d %H:%M:%S").to_string()
+    time.to_zoned_datetime(zone.clone()).strftime("%m-%d %H:%M:%S").to_string()
 }
 
 /// A number in a few letters: `1.5k`.

@@ -61,7 +61,7 @@ impl Reader {
     fn event(&mut self, event: &Event<'_>, line: usize) -> Result<(), Problem> {
         let fail = |text: &str| Err(Problem { line, text: text.to_owned() });
         match event {
-            Event::DocumentStart(..) => {
+            Event::DocumentStart { .. } => {
                 self.documents += 1;
                 if self.documents > 1 {
                     fail("expected one document: remove the second `---`")
@@ -69,23 +69,23 @@ impl Reader {
                     Ok(())
                 }
             }
-            Event::Scalar(_, _, anchor, tag)
-            | Event::SequenceStart(_, anchor, tag)
-            | Event::MappingStart(_, anchor, tag)
+            Event::Scalar { anchor_id: anchor, tag, .. }
+            | Event::SequenceStart { anchor_id: anchor, tag, .. }
+            | Event::MappingStart { anchor_id: anchor, tag, .. }
                 if *anchor != 0 || tag.is_some() =>
             {
                 fail("anchors and tags are not supported")
             }
-            Event::Alias(_) | Event::UnresolvedAlias(_) => fail("aliases are not supported"),
-            Event::Scalar(text, style, ..) => self.scalar(text, *style, line),
-            Event::MappingStart(..) => self.open_mapping(line),
-            Event::SequenceStart(..) => self.open_list(line),
-            Event::MappingEnd => {
+            Event::Alias { .. } | Event::UnresolvedAlias { .. } => fail("aliases are not supported"),
+            Event::Scalar { value: text, style, .. } => self.scalar(text, *style, line),
+            Event::MappingStart { .. } => self.open_mapping(line),
+            Event::SequenceStart { .. } => self.open_list(line),
+            Event::MappingEnd { .. } => {
                 self.open.pop();
                 self.value_ended();
                 Ok(())
             }
-            Event::SequenceEnd => {
+            Event::SequenceEnd { .. } => {
                 if let Some(Open::List { line, items }) = self.open.pop() {
                     self.entry(line, items.join(","))?;
                 }
@@ -97,7 +97,7 @@ impl Reader {
     }
 
     fn scalar(&mut self, text: &str, style: ScalarStyle, line: usize) -> Result<(), Problem> {
-        let null = style == ScalarStyle::Plain && matches!(text, "" | "~" | "null");
+        let null = matches!(style, ScalarStyle::Plain { .. }) && matches!(text, "" | "~" | "null");
         let prefix = self.path();
         match self.open.last_mut() {
             // An empty file is a document with an empty scalar.

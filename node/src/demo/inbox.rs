@@ -48,7 +48,7 @@ pub(super) async fn take(State(stage): State<Arc<Stage>>, Json(notification): Js
         let (status, summary) = (text(&alert["status"]), text(&alert["annotations"]["summary"]));
         say(&format!(
             "[inbox] {} {}: {summary}",
-            jiff::Zoned::now().strftime("%H:%M:%S"),
+            jiff::ZonedDateTime::now().strftime("%H:%M:%S"),
             status.to_uppercase()
         ));
         let mut messages = stage.messages.0.lock();

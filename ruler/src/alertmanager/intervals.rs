@@ -123,7 +123,7 @@ impl TimeInterval {
             return false;
         };
         let zone = self.location.clone().unwrap_or(TimeZone::UTC);
-        let time: DateTime = time.to_zoned(zone).datetime();
+        let time: DateTime = time.to_zoned_datetime(zone).datetime();
         let minute = i64::from(time.hour()) * 60 + i64::from(time.minute());
         let within = |ranges: &Option<Vec<Range>>, value: i64| match ranges {
             Some(ranges) => ranges.iter().any(|(first, last)| (*first..=*last).contains(&value)),

@@ -138,7 +138,7 @@ pub(crate) fn parse(text: &str) -> Result<Option<Node>, String> {
     for next in Parser::new_from_str(text) {
         let (event, span) =
             next.map_err(|error| format!("yaml: line {}: {}", error.marker().line(), error.info()))?;
-        if matches!(event, Event::DocumentEnd) {
+        if matches!(event, Event::DocumentEnd { .. }) {
             break;
         }
         builder.event(&event, span.start.line())?;
@@ -158,18 +158,19 @@ struct Builder {
 impl Builder {
     fn event(&mut self, event: &Event<'_>, line: usize) -> Result<(), String> {
         let (value, anchor) = match event {
-            Event::Scalar(text, style, anchor, _) => {
-                (Value::Scalar { text: text.to_string(), plain: *style == ScalarStyle::Plain }, *anchor)
-            }
-            Event::SequenceStart(_, anchor, _) => (Value::List(Vec::new()), *anchor),
-            Event::MappingStart(_, anchor, _) => (Value::Map(Vec::new()), *anchor),
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::Scalar { value: text, style, anchor_id: anchor, .. } => (
+                Value::Scalar { text: text.to_string(), plain: matches!(style, ScalarStyle::Plain { .. }) },
+                *anchor,
+            ),
+            Event::SequenceStart { anchor_id: anchor, .. } => (Value::List(Vec::new()), *anchor),
+            Event::MappingStart { anchor_id: anchor, .. } => (Value::Map(Vec::new()), *anchor),
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 if let Some((node, anchor)) = self.open.pop() {
                     self.close(node, anchor);
                 }
                 return Ok(());
             }
-            Event::Alias(anchor) => {
+            Event::Alias { anchor_id: anchor, .. } => {
                 let node = self.anchors.get(anchor).cloned();
                 let node = node.ok_or_else(|| format!("yaml: line {line}: unknown anchor referenced"))?;
                 self.count(size(&node))?;

@@ -58,12 +58,12 @@ pub(super) fn read(text: &str) -> Document {
     let mut ignored_from = None;
     for next in Parser::new_from_str(text) {
         let step = match next {
-            Ok((Event::DocumentStart(..), span)) if documents == 1 => {
+            Ok((Event::DocumentStart { .. }, span)) if documents == 1 => {
                 ignored_from = Some(Position { line: span.start.line(), column: span.start.col() + 1 });
                 break;
             }
             Ok((event, span)) => {
-                documents += usize::from(matches!(event, Event::DocumentStart(..)));
+                documents += usize::from(matches!(event, Event::DocumentStart { .. }));
                 builder.event(&event, Position { line: span.start.line(), column: span.start.col() + 1 })
             }
             Err(error) => {
@@ -100,16 +100,20 @@ struct Builder {
 impl Builder {
     fn event(&mut self, event: &Event<'_>, at: Position) -> Result<(), Mistake> {
         match event {
-            Event::Scalar(text, style, anchor, _) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, .. } => {
                 self.count(NODE_BYTES + text.len(), at)?;
-                let is_null = *style == ScalarStyle::Plain
+                let is_null = matches!(style, ScalarStyle::Plain { .. })
                     && matches!(text.as_ref(), "" | "~" | "null" | "Null" | "NULL");
                 let content = if is_null { Content::Null } else { Content::Text(text.to_string()) };
                 self.add(Node { at, content }, *anchor)
             }
-            Event::SequenceStart(_, anchor, _) => self.open(Content::List(Vec::new()), *anchor, at),
-            Event::MappingStart(_, anchor, _) => self.open(Content::Mapping(Vec::new()), *anchor, at),
-            Event::SequenceEnd | Event::MappingEnd => match self.open.pop() {
+            Event::SequenceStart { anchor_id: anchor, .. } => {
+                self.open(Content::List(Vec::new()), *anchor, at)
+            }
+            Event::MappingStart { anchor_id: anchor, .. } => {
+                self.open(Content::Mapping(Vec::new()), *anchor, at)
+            }
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => match self.open.pop() {
                 Some(Open { mut node, anchor, .. }) => {
                     if let Content::Mapping(entries) = &mut node.content {
                         self.finish_mapping(entries);
@@ -118,7 +122,7 @@ impl Builder {
                 }
                 None => Ok(()),
             },
-            Event::Alias(anchor) => match self.anchors.get(anchor).cloned() {
+            Event::Alias { anchor_id: anchor, .. } => match self.anchors.get(anchor).cloned() {
                 Some(node) => {
                     self.count(size(&node), at)?;
                     self.add(node, 0)

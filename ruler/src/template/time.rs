@@ -3,11 +3,11 @@
 mod layout;
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 /// A point in time, seen in a time zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Time(Zoned);
+pub(super) struct Time(ZonedDateTime);
 
 /// The months by number from 1.
 const MONTHS: [&str; 12] = [
@@ -45,15 +45,15 @@ pub(super) fn weekday_name(weekday: i64) -> String {
 impl Time {
     /// Go's zero time, which stands for none.
     pub(super) fn zero() -> Self {
-        let start = jiff::civil::date(1, 1, 1).to_zoned(TimeZone::UTC);
-        Self(start.unwrap_or_else(|_| Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC)))
+        let start = jiff::civil::date(1, 1, 1).to_zoned_datetime(TimeZone::UTC);
+        Self(start.unwrap_or_else(|_| Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC)))
     }
 
     /// A time in UTC; the nearest that there is if the year has more than four digits.
     pub(super) fn from_milliseconds(milliseconds: i64) -> Self {
         let nearest = if milliseconds < 0 { Timestamp::MIN } else { Timestamp::MAX };
         let time = Timestamp::from_millisecond(milliseconds).unwrap_or(nearest);
-        Self(time.to_zoned(TimeZone::UTC))
+        Self(time.to_zoned_datetime(TimeZone::UTC))
     }
 
     /// The same time in another zone, if its name is known.

@@ -72,7 +72,8 @@ pub(in crate::template) const FUNCTIONS: &[Function] = &[
 fn decode_base64(text: &str) -> Result<String, String> {
     let bytes = URL_SAFE.decode(text).map_err(|error| {
         let at = match error {
-            base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => at,
+            base64::DecodeError::InvalidByte(at, _)
+            | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => at,
             // The last four characters are not complete.
             base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding => text.len() / 4 * 4,
         };

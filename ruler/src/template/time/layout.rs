@@ -389,7 +389,7 @@ impl Read {
             None | Some(0) => TimeZone::UTC,
             Some(seconds) => Offset::from_seconds(seconds).ok()?.to_time_zone(),
         };
-        clock.to_zoned(zone).ok().map(Time)
+        clock.to_zoned_datetime(zone).ok().map(Time)
     }
 }
 
