@@ -10,6 +10,8 @@
 
 use std::ops::Range;
 
+use saturn_model::varint::{put_varint, split_varint};
+
 use crate::cipher::Cipher;
 use crate::error::ArchiveError;
 
@@ -141,35 +143,14 @@ impl Directory {
 }
 
 fn take_row(rest: &mut &[u8], at: u64) -> Option<Row> {
-    let length = usize::try_from(take_varint(rest)?).ok()?;
+    let length = usize::try_from(split_varint(rest)?).ok()?;
     let (key, behind) = rest.split_at_checked(length)?;
     *rest = behind;
-    let end = at.checked_add(take_varint(rest)?)?;
+    let end = at.checked_add(split_varint(rest)?)?;
     Some(Row { key: key.to_vec(), place: at..end })
 }
 
 /// LEB128.
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    out.push(value.to_le_bytes()[0]);
-}
-
-fn take_varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut value = 0_u64;
-    for shift in (0..64).step_by(7) {
-        let (byte, behind) = rest.split_first()?;
-        *rest = behind;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -12,6 +12,7 @@
 //! * [`Memory`]: the memory limit of all requests together; [`SampleBudget`]: that of one query while it reads.
 //! * [`Limits`]: the limits of a tenant's writes and queries.
 //! * [`Cache`]: what can be found out again, bounded by bytes.
+//! * [`varint`]: numbers as all formats write them.
 //!
 //! This crate does no IO, knows no clock and depends on no other crate of the workspace.
 
@@ -29,6 +30,7 @@ mod metadata;
 mod sample;
 mod series;
 mod tenant;
+pub mod varint;
 
 pub use batch::{BatchHistograms, ShardBatch};
 pub use cardinality::{Cardinality, CountedSeries, Distinct, LabelCardinality, RefusedSeries, largest};

@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 pub use chunks::decode_chunk;
 
 use crate::remote_read::{Label, TimeSeries};
-use crate::varint::{take_varint, unzigzag};
+use saturn_model::varint::{take_varint, unzigzag};
 
 const INDEX_MAGIC: [u8; 4] = [0xba, 0xaa, 0xd7, 0x00];
 const TOMBSTONES_HEADER: [u8; 5] = [0x01, 0x30, 0xba, 0x30, 1];

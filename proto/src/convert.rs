@@ -5,13 +5,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use saturn_model::varint::{put_varint, take_varint, unzigzag, zigzag};
 use saturn_model::{
     BatchHistograms, Cardinality, Distinct, Exemplar, Figure, Fingerprint, Histogram, HistogramColumns,
     LabelCardinality, Labels, LeftOut, MatchOp, Matcher, MetricMetadata, MetricType, RefusedSeries,
     Resolution, Selection, SeriesColumns, ShardBatch, ShardId, TenantId, TimestampMs, Windows,
 };
 
-use crate::varint::{put_varint, take_varint, unzigzag, zigzag};
 use crate::{WireError, peer};
 
 /// A batch, stamped with the epoch of its shard's placement, as sent to a replica.

@@ -1,7 +1,8 @@
 //! The fields of a protobuf message, read in place.
 
+use saturn_model::varint::take_varint;
+
 use crate::WireError;
-use crate::varint::take_varint;
 
 pub(crate) const WIRE_VARINT: u64 = 0;
 pub(crate) const WIRE_FIXED64: u64 = 1;

@@ -33,7 +33,6 @@ pub mod report;
 pub mod rounds;
 pub mod senders;
 pub mod snappy;
-pub mod varint;
 
 /// Generated messages, client and server of the internal service (`schema/peer.proto`).
 #[allow(

@@ -173,7 +173,7 @@ pub fn labels_to_messages(labels: &Labels) -> Vec<Label> {
 pub fn frame(message: &ChunkedReadResponse) -> Vec<u8> {
     let payload = message.encode_to_vec();
     let mut frame = Vec::with_capacity(payload.len() + 16);
-    crate::varint::put_varint(&mut frame, payload.len() as u64);
+    saturn_model::varint::put_varint(&mut frame, payload.len() as u64);
     frame.extend_from_slice(&crc32c::crc32c(&payload).to_be_bytes());
     frame.extend_from_slice(&payload);
     frame
@@ -224,14 +224,14 @@ fn xor_chunk(timestamps: &[i64], values: &[f64]) -> Vec<u8> {
     for (i, (timestamp, value)) in timestamps.iter().zip(values).enumerate() {
         varint.clear();
         if i == 0 {
-            crate::varint::put_varint(&mut varint, crate::varint::zigzag(*timestamp));
+            saturn_model::varint::put_varint(&mut varint, saturn_model::varint::zigzag(*timestamp));
             varint.iter().for_each(|byte| stream.put(u64::from(*byte), 8));
             stream.put(value.to_bits(), 64);
             continue;
         }
         let new_delta = timestamp.wrapping_sub(timestamps[i - 1]);
         if i == 1 {
-            crate::varint::put_varint(&mut varint, new_delta.cast_unsigned());
+            saturn_model::varint::put_varint(&mut varint, new_delta.cast_unsigned());
             varint.iter().for_each(|byte| stream.put(u64::from(*byte), 8));
         } else {
             put_delta_of_delta(&mut stream, new_delta.wrapping_sub(delta));

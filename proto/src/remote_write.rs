@@ -7,6 +7,7 @@
 //! Field numbers: Prometheus Remote-Write specification 1.0, "Protobuf messages".
 
 use prost::Message as _;
+use saturn_model::varint::put_varint;
 use saturn_model::{
     Exemplar, Histogram, InvalidHistogram, InvalidLabels, MetricMetadata, Sample, TimestampMs,
 };
@@ -15,7 +16,6 @@ use crate::WireError;
 use crate::fields::{Field, Fields, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
 use crate::histogram::PbHistogram;
 use crate::notes::{PbExemplar, PbMetadata};
-use crate::varint::put_varint;
 
 /// Tag of a message or text in field 1.
 const TAG_1_BYTES: u8 = 1 << 3 | 2;

@@ -6,6 +6,7 @@
 //! Source: `prompb/io/prometheus/write/v2/types.proto` of Prometheus.
 
 use prost::Message;
+use saturn_model::varint::take_varint;
 use saturn_model::{
     Exemplar, Histogram, InvalidHistogram, Labels, MetricMetadata, MetricType, Sample, TimestampMs,
 };
@@ -14,7 +15,6 @@ use crate::WireError;
 use crate::fields::{Field, Fields};
 use crate::histogram::PbHistogram;
 use crate::remote_write::{SeriesContents, walk_sample};
-use crate::varint::take_varint;
 
 /// In an answer, what was written: samples, histograms, exemplars.
 pub const WRITTEN_HEADERS: [&str; 3] = [

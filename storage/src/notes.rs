@@ -16,12 +16,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use saturn_model::varint::put_varint;
 use saturn_model::{
     Exemplar, Fingerprint, Labels, Matcher, MetricMetadata, MetricType, Selection, SeriesExemplars, ShardId,
     TenantId, TimestampMs,
 };
 
-use crate::wire::{Reader, put_varint};
+use crate::wire::Reader;
 
 /// Most exemplars of one series, so that a busy one does not drive out all others.
 const EXEMPLARS_PER_SERIES_MAX: usize = 512;

@@ -1,22 +1,10 @@
-//! Varints, and reading fields from bytes that may be damaged.
+//! Reads fields from bytes that may be damaged.
 //!
 //! Writers append to a `Vec<u8>`. A [`Reader`] never panics and never allocates: whatever does not fit
 //! is `None`, and the caller says which file or key was damaged. Fixed-width numbers are little-endian;
 //! big-endian occurs in keys only (`keys.rs`).
 
-/// Appends `value` in groups of seven bits, least significant first (LEB128).
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    out.push(value.to_le_bytes()[0]);
-}
-
-/// Appends a signed number as a varint: 0, -1, 1, -2, ... become 0, 1, 2, 3, ...
-pub(crate) fn put_zigzag(out: &mut Vec<u8>, value: i64) {
-    put_varint(out, ((value << 1) ^ (value >> 63)).cast_unsigned());
-}
+use saturn_model::varint::{split_varint, unzigzag};
 
 /// What is left to read.
 #[derive(Clone, Debug)]
@@ -70,24 +58,11 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn varint(&mut self) -> Option<u64> {
-        let mut value = 0_u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.u8()?;
-            let bits = u64::from(byte & 0x7f);
-            if bits << shift >> shift != bits {
-                return None;
-            }
-            value |= bits << shift;
-            if byte < 0x80 {
-                return Some(value);
-            }
-        }
-        None
+        split_varint(&mut self.rest)
     }
 
     pub(crate) fn zigzag(&mut self) -> Option<i64> {
-        let value = self.varint()?;
-        Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
+        self.varint().map(unzigzag)
     }
 
     /// A number of items that take at least one more byte each. A larger number is invalid and must not be
@@ -108,6 +83,7 @@ impl<'a> Reader<'a> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use saturn_model::varint::{put_varint, put_zigzag};
 
     proptest! {
         #[test]

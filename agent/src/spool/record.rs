@@ -1,6 +1,6 @@
 //! One round in a segment. `docs/data-format.md` has the bytes.
 
-use saturn_proto::varint::{put_varint, take_varint};
+use saturn_model::varint::{put_varint, take_varint};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Begins each record, so that a reader finds the next one after damage. The second byte is the version.

@@ -15,6 +15,7 @@ use clap::Parser;
 use saturn_benches::{Peer, PeerKind, machine, median};
 use saturn_chaos_tests::Endpoint;
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
+use saturn_model::varint::put_varint;
 use saturn_model::{Buckets, CounterResetHint, Histogram, Labels, SeriesColumns, TimestampMs};
 use saturn_promql::{EvalParams, SelectorRequest, Source, SourceError, Value, evaluate, parse};
 
@@ -264,10 +265,6 @@ fn put_message(out: &mut Vec<u8>, field: u8, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-fn put_varint(out: &mut Vec<u8>, value: u64) {
-    saturn_proto::varint::put_varint(out, value);
-}
-
 fn zigzag(value: i32) -> u64 {
-    saturn_proto::varint::zigzag(i64::from(value))
+    saturn_model::varint::zigzag(i64::from(value))
 }

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use saturn_benches::{Subject, machine, median};
 use saturn_chaos_tests::remote_write::{Series, compress, encode};
 use saturn_chaos_tests::{Endpoint, now_ms};
-use saturn_proto::varint::put_varint;
+use saturn_model::varint::put_varint;
 use serde_json::{Map, Value, json};
 
 /// A request is what one host has: so many metrics, with so many series each.

@@ -2,7 +2,7 @@
 //! does every storage accept writes and hold what the other replicas hold; how long does a durable write take; does every
 //! shard have all of its replicas?
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use saturn_proto::report::{MemberReport, NodeReport, RingReport};
 use serde::Serialize;
@@ -12,6 +12,7 @@ use crate::cluster::ring;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::terminal::table::layout;
+use crate::time::now_ms;
 
 /// A clock further off than this is a warning; the front door refuses samples from too far in the future.
 const CLOCK_OFFSET_MS_MAX: i64 = 1000;
@@ -62,7 +63,7 @@ async fn examine(api: &Api, member: &MemberReport, members: &[MemberReport]) -> 
         return vec![finding(Verdict::Fail, &member.id, "reachable", detail)];
     };
     let asked = Instant::now();
-    let asked_unix_ms = unix_ms();
+    let asked_unix_ms = now_ms();
     let call = async { api.at(address).report::<NodeReport>("/api/v1/status/node").await };
     let mut report = match tokio::time::timeout(MEMBER_TIMEOUT, call).await {
         Ok(Ok(report)) => report,
@@ -197,11 +198,6 @@ fn replication(report: &RingReport) -> Finding {
             finding(Verdict::Fail, subject, "replication", detail)
         }
     }
-}
-
-fn unix_ms() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(now.as_millis()).unwrap_or(i64::MAX)
 }
 
 fn describe(findings: &[Finding]) -> String {

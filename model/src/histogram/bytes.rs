@@ -25,6 +25,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use super::{Buckets, CounterResetHint, Histogram, Span};
+use crate::varint::{put_varint, put_zigzag, split_varint, unzigzag};
 
 const WHOLE: u8 = 1 << 2;
 const CUSTOM: u8 = 1 << 3;
@@ -75,7 +76,7 @@ impl Histogram {
         let schema = i32::try_from(take_zigzag(bytes)?).ok()?;
         let (zero_threshold, sum) = (take_bits(bytes)?, take_bits(bytes)?);
         let mut take_count = || match whole {
-            true => double(i64::try_from(take_varint(bytes)?).ok()?),
+            true => double(i64::try_from(split_varint(bytes)?).ok()?),
             false => take_bits(bytes),
         };
         let (count, zero_count) = (take_count()?, take_count()?);
@@ -163,7 +164,7 @@ fn take_side(bytes: &mut &[u8], whole: bool) -> Option<Buckets> {
     let mut spans = Vec::new();
     for _ in 0..take_len(bytes, 2)? {
         let offset = i32::try_from(take_zigzag(bytes)?).ok()?;
-        let length = u32::try_from(take_varint(bytes)?).ok()?;
+        let length = u32::try_from(split_varint(bytes)?).ok()?;
         described += u64::from(length);
         spans.push(Span { offset, length });
     }
@@ -183,24 +184,12 @@ fn take_side(bytes: &mut &[u8], whole: bool) -> Option<Buckets> {
 
 /// A number of items of at least `size` bytes each. More than can fit into the bytes must not be allocated.
 fn take_len(bytes: &mut &[u8], size: usize) -> Option<usize> {
-    let len = usize::try_from(take_varint(bytes)?).ok()?;
+    let len = usize::try_from(split_varint(bytes)?).ok()?;
     fits(len, size, bytes).then_some(len)
 }
 
 fn fits(count: usize, size: usize, bytes: &[u8]) -> bool {
     count.checked_mul(size).is_some_and(|needed| needed <= bytes.len())
-}
-
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    out.push(value.to_le_bytes()[0]);
-}
-
-fn put_zigzag(out: &mut Vec<u8>, value: i64) {
-    put_varint(out, ((value << 1) ^ (value >> 63)).cast_unsigned());
 }
 
 fn put_bits(out: &mut Vec<u8>, value: f64) {
@@ -217,25 +206,8 @@ fn take_bits(bytes: &mut &[u8]) -> Option<f64> {
     Some(f64::from_bits(u64::from_le_bytes(*take(bytes)?)))
 }
 
-fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0_u64;
-    for shift in (0..64).step_by(7) {
-        let [byte] = *take(bytes)?;
-        let bits = u64::from(byte & 0x7f);
-        if bits << shift >> shift != bits {
-            return None;
-        }
-        value |= bits << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
-}
-
 fn take_zigzag(bytes: &mut &[u8]) -> Option<i64> {
-    let value = take_varint(bytes)?;
-    Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
+    split_varint(bytes).map(unzigzag)
 }
 
 #[cfg(test)]

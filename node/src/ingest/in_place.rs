@@ -198,9 +198,9 @@ impl Series for Resolved<'_> {
 mod tests {
     use super::*;
     use crate::ingest::intake::Written;
+    use saturn_model::varint::put_varint;
     use saturn_model::{Fingerprint, FingerprintCache, Limits, Memory, MetricMetadata, TenantId};
     use saturn_proto::remote_write::put_time_series;
-    use saturn_proto::varint::put_varint;
     use saturn_replication::{ShardWrite, Tenant};
     use saturn_ring::Subset;
 

@@ -1,11 +1,11 @@
 //! Reads Prometheus's chunks of floats and of native histograms. `remote_read.rs` and `histogram_chunks.rs` write them.
 
+use saturn_model::varint::{take_varint, unzigzag};
 use saturn_model::{CUSTOM_BUCKETS_SCHEMA, is_stale_nan};
 
 use crate::WireError;
 use crate::histogram::{BucketSpan, PbHistogram};
 use crate::remote_read::{PbSample, TimeSeries};
-use crate::varint::{take_varint, unzigzag};
 
 /// Sizes in bits of the numbers of histograms, by how many ones announce them.
 const VARBIT_SIZES: &[u32] = &[0, 3, 6, 9, 12, 18, 25, 56, 64];

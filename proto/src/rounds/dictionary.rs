@@ -3,12 +3,12 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use saturn_model::varint::put_varint;
 use saturn_model::{Labels, MetricMetadata, MetricType};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::reader::{Reader, put_bytes};
 use crate::WireError;
-use crate::varint::put_varint;
 
 /// Flags of a series.
 const TRACKED: u8 = 1;

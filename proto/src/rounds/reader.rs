@@ -1,9 +1,9 @@
 //! The numbers and texts that rows and dictionaries consist of.
 
 use saturn_model::Labels;
+use saturn_model::varint::{put_varint, take_varint, unzigzag};
 
 use crate::WireError;
-use crate::varint::{put_varint, take_varint, unzigzag};
 
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashMapExt as _};
 use prost::Message as _;
 use saturn_model::Exemplar;
+use saturn_model::varint::put_varint;
 
 use super::dictionary::{Dictionary, Series};
 use super::{Round, is_absent};
@@ -13,7 +14,6 @@ use crate::fields::{WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
 use crate::histogram::PbHistogram;
 use crate::notes::PbExemplar;
 use crate::remote_write::{put_bytes, put_metadata};
-use crate::varint::put_varint;
 
 /// Rounds of one source that follow each other with the same dictionary. So the samples of each series stay in their order.
 fn runs(rounds: &[Round]) -> Vec<Vec<&Round>> {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use saturn_model::varint::{put_varint, unzigzag, zigzag};
 use saturn_model::{CountKind, Exemplar, Histogram, TimestampMs};
 
 use super::dictionary::Dictionary;
 use super::reader::{Reader, put_bytes};
 use super::{Detail, Round};
 use crate::WireError;
-use crate::varint::{put_varint, unzigzag, zigzag};
 
 /// Most values are whole numbers of ones, thousandths or millionths. The lowest two bits say which, or that eight bytes follow.
 const SCALES: [f64; 3] = [1.0, 1e3, 1e6];

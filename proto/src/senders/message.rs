@@ -1,8 +1,9 @@
 //! Protobuf messages, read in place by the numbers of their fields. A field that is absent reads as 0 or as empty.
 
+use saturn_model::varint::{take_varint, unzigzag};
+
 use crate::WireError;
 use crate::fields::{Field, Fields};
-use crate::varint::{take_varint, unzigzag};
 
 /// The content of a field, or a whole message.
 #[derive(Clone, Copy, Debug, Default)]

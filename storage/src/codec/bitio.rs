@@ -12,16 +12,6 @@ pub(super) fn low_mask(width: u32) -> u64 {
     u64::MAX.checked_shr(u64::BITS - width).unwrap_or(0)
 }
 
-/// 0, -1, 1, -2, ... become 0, 1, 2, 3, ...
-pub(super) fn zigzag(value: i64) -> u64 {
-    ((value << 1) ^ (value >> 63)).cast_unsigned()
-}
-
-/// The inverse of [`zigzag`].
-pub(super) fn unzigzag(value: u64) -> i64 {
-    (value >> 1).cast_signed() ^ -(value & 1).cast_signed()
-}
-
 /// The bytes that `bits` bits take.
 pub(super) fn bytes_of_bits(bits: usize) -> usize {
     bits.div_ceil(8)
@@ -241,11 +231,6 @@ mod tests {
             }
             prop_assert_eq!(reader.bytes_used(), out.len());
             prop_assert_eq!(reader.get(8), None);
-        }
-
-        #[test]
-        fn zigzag_survives(value in any::<i64>()) {
-            prop_assert_eq!(unzigzag(zigzag(value)), value);
         }
     }
 }

@@ -7,7 +7,9 @@
 //! Multiplication, division and rounding are exact operations of IEEE 754, so the choice made here is the
 //! same on every machine. 10^e is exact up to 22; 10^-e is the literal's nearest number.
 
-use super::bitio::{bit_length, zigzag};
+use saturn_model::varint::zigzag;
+
+use super::bitio::bit_length;
 use super::simd::Finish;
 
 /// The largest exponent tried.

@@ -32,11 +32,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use saturn_model::varint::{put_varint, put_zigzag};
 use saturn_model::{BUCKETS_MAX, Buckets, CounterResetHint, Histogram, Span};
 
 use super::values::{decode_values, encode_values};
 use super::{Effort, FORMAT_VERSION, Scratch, VERSION_SHIFT};
-use crate::wire::{Reader, put_varint, put_zigzag};
+use crate::wire::Reader;
 
 /// Most histograms of one chunk.
 pub(crate) const HISTOGRAMS_MAX: usize = 1024;

@@ -29,9 +29,11 @@
 //! | `f0` + varint | 2 to 6 | the milliseconds to the last timestamp, which are the interval from now on |
 //! | `f1` + count | 2 | so many grid points are skipped; no sample |
 
-use super::bitio::{bit_length, unzigzag, zigzag};
-use super::decimal::{self, Scale, place, value_at};
+use saturn_model::varint::{unzigzag, zigzag};
 use saturn_model::{STALE_NAN_BITS, is_stale_nan};
+
+use super::bitio::bit_length;
+use super::decimal::{self, Scale, place, value_at};
 
 /// Most samples of a run.
 pub(crate) const HOT_SAMPLES_MAX: u16 = 240;

@@ -40,10 +40,11 @@ pub(super) mod line;
 pub(super) mod plan;
 mod sparse;
 
-use super::bitio::unzigzag;
+use saturn_model::varint::{put_varint, put_zigzag, unzigzag};
+
 use super::decimal::{real, value_at};
 use super::simd::{self, Finish};
-use crate::wire::{Reader, put_varint, put_zigzag};
+use crate::wire::Reader;
 use bitpack::BLOCK;
 use huffman::Code;
 use line::{Line, Order};

@@ -15,12 +15,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use saturn_model::varint::put_varint;
 use saturn_model::{Figure, Histogram, LeftOut, SeriesColumns};
 
 use super::histograms::{decode_histograms, encode_histograms, is_histograms, next_chunk};
 use super::values::{decode_values, encode_values};
 use super::{Effort, FORMAT_VERSION, Scratch, VERSION_SHIFT};
-use crate::wire::{Reader, put_varint};
+use crate::wire::Reader;
 
 const CLASS: u8 = 7;
 const VARIES: u8 = 0x08;

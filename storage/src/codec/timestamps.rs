@@ -18,10 +18,12 @@
 //!
 //! Irregular vectors have interval 0 and the distance from the first in the jitter.
 
+use saturn_model::varint::{put_varint, put_zigzag};
+
 use super::ints::plan::{Plan, choose_plan};
 use super::ints::{self, LastNumber, Numbers};
 use super::{CHUNK_SAMPLES_MAX, Effort, FORMAT_VERSION, Scratch, VERSION_SHIFT};
-use crate::wire::{Reader, put_varint, put_zigzag};
+use crate::wire::Reader;
 
 const SKIPS: u8 = 0x01;
 const JITTER: u8 = 0x02;

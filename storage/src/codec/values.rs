@@ -22,15 +22,18 @@
 //! (exclusive; from the start for the first), plus one if 8 bytes with the value's bits follow; otherwise it
 //! is a stale marker. They replace what the column says.
 
+use std::ops::Range;
+
+use saturn_model::varint::{put_varint, put_zigzag};
+use saturn_model::{STALE_NAN_BITS, is_stale_nan};
+
 use super::bitio::bit_length;
 use super::decimal::{self, Scale, place, value_at};
 use super::ints::plan::choose_plan;
 use super::ints::{self, LastNumber, Numbers};
 use super::simd::Finish;
 use super::{CHUNK_SAMPLES_MAX, Effort, FORMAT_VERSION, Scratch, VERSION_SHIFT, xor};
-use crate::wire::{Reader, put_varint, put_zigzag};
-use saturn_model::{STALE_NAN_BITS, is_stale_nan};
-use std::ops::Range;
+use crate::wire::Reader;
 
 const CONSTANT: u8 = 0;
 const CONSTANT_DECIMAL: u8 = 1;

@@ -8,8 +8,10 @@
 //!
 //! Bits are sent least significant first. With more than 1,024 values, a section has 512 of them, else all.
 
+use saturn_model::varint::put_varint;
+
 use super::bitio::{BitReader, BitWriter, bytes_of_bits};
-use crate::wire::{Reader, put_varint};
+use crate::wire::Reader;
 
 /// Values of one section.
 const SECTION: usize = 512;

@@ -33,6 +33,7 @@
 
 use std::sync::Arc;
 
+use saturn_model::varint::{put_varint, put_zigzag};
 use saturn_model::{
     Histogram, HistogramColumns, Labels, SeriesColumns, SeriesExemplars, ShardId, TenantId, TimestampMs,
 };
@@ -42,7 +43,7 @@ use crate::exchange::kept_chunks::KeptChunk;
 use crate::exchange::snapshot::{ExportChunk, ExportCursor, ExportedSeries};
 use crate::notes::{ExportedNotes, put_exemplar, put_metadata, put_text, take_exemplar, take_metadata};
 use crate::segments::kept::Kind;
-use crate::wire::{Reader, put_varint, put_zigzag};
+use crate::wire::Reader;
 
 /// Most bytes of a chunk as bytes, if not more than [`EXPORT_CHUNK_BYTES_MAX`] were asked for.
 pub const EXPORT_BYTES_MAX: usize = 1 << 20;

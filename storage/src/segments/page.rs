@@ -23,12 +23,13 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
 use std::sync::Arc;
 
+use saturn_model::varint::put_varint;
 use saturn_model::{Figure, Histogram, SeriesColumns};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::codec::{self, Effort, Scratch, Thinned};
 use crate::segments::keys::SeriesKey;
-use crate::wire::{Reader, put_varint};
+use crate::wire::Reader;
 
 /// Most samples of one chunk. A window of 2 h in milliseconds has at most 879 chunks of one series then, which
 /// the 16-bit part number of a page can count.

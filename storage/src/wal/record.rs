@@ -45,12 +45,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use saturn_model::varint::{put_varint, put_zigzag};
 use saturn_model::{
     BatchHistograms, Exemplar, Fingerprint, Histogram, Labels, MetricMetadata, ShardId, TenantId,
 };
 
 use crate::notes::{put_exemplar, put_metadata, put_text, take_exemplar, take_metadata};
-use crate::wire::{Reader, put_varint, put_zigzag};
+use crate::wire::Reader;
 
 const KIND_MARK: u8 = 1;
 const KIND_APPEND: u8 = 2;

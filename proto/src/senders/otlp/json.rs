@@ -5,13 +5,13 @@
 use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use saturn_model::varint::{put_varint, zigzag};
 use serde::Deserialize;
 use serde::de::{
     DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor,
 };
 
 use crate::fields::WIRE_BYTES;
-use crate::varint::{put_varint, zigzag};
 
 /// What a field holds: first the plain kinds, then the messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,9 +10,11 @@
 //! The width is the one with the fewest bytes, the smallest of equals: equal numbers give equal bytes. The
 //! numbers lie one after the other (not transposed), so a short block costs no more than its bits.
 
+use saturn_model::varint::put_varint;
+
 use crate::codec::bitio::{BitWriter, bit_length, bytes_of_bits, low_mask, word_at};
 use crate::codec::simd;
-use crate::wire::{Reader, put_varint};
+use crate::wire::Reader;
 
 /// Numbers of a full block.
 pub(in crate::codec) const BLOCK: usize = 128;

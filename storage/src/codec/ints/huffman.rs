@@ -21,9 +21,11 @@
 //! Two streams, because the codes alone make a short dependency chain. A code of one bit length only takes
 //! one bit (such streams are never chosen: packing them is as small).
 
+use saturn_model::varint::put_varint;
+
 use super::bitpack::Histogram;
 use crate::codec::bitio::{BitReader, BitWriter, bit_length, bytes_of_bits, low_mask, word_at};
-use crate::wire::{Reader, put_varint};
+use crate::wire::Reader;
 
 /// The longest code. Decoding looks at so many bits at once.
 const CODE_BITS_MAX: u32 = 8;

@@ -1,6 +1,6 @@
 //! How residuals become numbers.
 
-use crate::codec::bitio::unzigzag;
+use saturn_model::varint::unzigzag;
 
 /// Which differences of the numbers are encoded.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

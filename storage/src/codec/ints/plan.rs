@@ -3,12 +3,14 @@
 //! Costs are bits in whole numbers, from counts of bit lengths, and choices are made in a fixed order: equal
 //! numbers give the same plan on every machine. Nothing is encoded on trial. The format is in `ints.rs`.
 
+use saturn_model::varint::zigzag;
+
 use super::bitpack::{self, BLOCK, Histogram};
 use super::huffman::{self, Code};
 use super::line::Order;
 use super::sparse;
 use crate::codec::Effort;
-use crate::codec::bitio::{bit_length, zigzag};
+use crate::codec::bitio::bit_length;
 
 /// How residuals are encoded.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -8,9 +8,11 @@
 //!
 //! `b` is not stored: it is the whole part of log2 of the mean gap (Rice's parameter for geometric gaps).
 
+use saturn_model::varint::put_varint;
+
 use super::bitpack::{self, BLOCK, Histogram};
 use crate::codec::bitio::{BitReader, BitWriter, bit_length, low_mask};
-use crate::wire::{Reader, put_varint};
+use crate::wire::Reader;
 
 /// So many places are found once, before the values; those of longer streams twice.
 const PLACES_MAX: usize = 512;

@@ -16,9 +16,10 @@
 
 use roaring::RoaringBitmap;
 use saturn_model::Fingerprint;
+use saturn_model::varint::put_varint;
 
 use super::symbols::PairId;
-use crate::wire::{Reader, put_varint};
+use crate::wire::Reader;
 
 /// Records of a block: a look-up reads half of them.
 const BLOCK_RECORDS: usize = 32;

@@ -1,6 +1,7 @@
 //! Base-128 varints and zigzag, as in protobuf's encoding guide.
 
 /// Appends `value` as a varint of 1 to 10 bytes.
+#[inline]
 pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value.to_le_bytes()[0] | 0x80);
@@ -20,6 +21,7 @@ pub fn take_varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
     take_long_varint(bytes, at)
 }
 
+#[inline]
 fn take_long_varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
     let mut value = 0_u64;
     for shift in (0..64).step_by(7) {
@@ -36,12 +38,29 @@ fn take_long_varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
     None
 }
 
+/// Takes a varint off the beginning of `rest`.
+#[inline]
+pub fn split_varint(rest: &mut &[u8]) -> Option<u64> {
+    let mut at = 0;
+    let value = take_varint(rest, &mut at)?;
+    *rest = &rest[at..];
+    Some(value)
+}
+
+/// Appends a signed number as a varint: 0, -1, 1, -2, ... become 0, 1, 2, 3, ...
+#[inline]
+pub fn put_zigzag(out: &mut Vec<u8>, value: i64) {
+    put_varint(out, zigzag(value));
+}
+
 /// Maps small negative and positive numbers to small unsigned ones.
+#[inline]
 pub fn zigzag(value: i64) -> u64 {
     (value.wrapping_shl(1) ^ (value >> 63)).cast_unsigned()
 }
 
 /// Inverse of [`zigzag`].
+#[inline]
 pub fn unzigzag(value: u64) -> i64 {
     (value >> 1).cast_signed() ^ -((value & 1).cast_signed())
 }
