@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
-use saturn_proto::relabel::Rule;
+use saturn_proto::prometheus::relabel::Rule;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 

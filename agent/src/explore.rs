@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use saturn_model::Labels;
-use saturn_proto::relabel::{LabelMap, Rule, relabel};
+use saturn_proto::prometheus::relabel::{LabelMap, Rule, relabel};
 use serde_json::{Value, json};
 
 use crate::client::{self, Client};
 use crate::config::job::Job;
-use crate::discovery::Found;
 use crate::health::Health;
-use crate::host::files::{Roots, words};
 use crate::page::layout::labels_of;
 use crate::page::{Page, Reading, syntax_of};
 use crate::saved;
-use crate::scrape::target::{Target, with_defaults};
+use crate::sources::discovery::Found;
+use crate::sources::host::files::{Roots, words};
+use crate::sources::scrape::target::{Target, with_defaults};
 
 const LISTENING: &str = "0A";
 

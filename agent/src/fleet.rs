@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::clock::{ms, now_ms};
 use crate::config::Config;
-use crate::host::files::Roots;
-use crate::host::system;
 use crate::outlet::Outlet;
+use crate::sources::host::files::Roots;
+use crate::sources::host::system;
 use probation::Remote;
 
 const INTERVAL: Duration = Duration::from_mins(1);

@@ -22,13 +22,14 @@ use crate::clock::{self, Schedule, hash};
 use crate::config::Config;
 use crate::config::agent::{Burst, Trigger};
 use crate::fleet::probation::Remote;
-use crate::host::Host;
-use crate::host::files::Roots;
 use crate::outlet::Outlet;
 use crate::page::feed::Feed;
-use crate::scrape::group::MEMBER_PATH;
 use crate::server::{self, Request, response};
-use crate::{fleet, pushed, scrape, scripts, status};
+use crate::sources::host::Host;
+use crate::sources::host::files::Roots;
+use crate::sources::scrape::group::MEMBER_PATH;
+use crate::sources::{pushed, scrape, scripts};
+use crate::{fleet, status};
 
 /// So long the live lanes may try before the agent stops. The rest is in the spool.
 const FLUSH_FOR: Duration = Duration::from_secs(2);

@@ -1,6 +1,6 @@
 //! `saturn-agent`: the light process on every monitored host. One thread; others only for calls that can hang.
 //!
-//! * Sources make rounds: `host.rs`, `scrape.rs` with `discovery.rs`, `scripts.rs` and `pushed.rs`. Most do it by way of a `page.rs`.
+//! * `sources.rs` make rounds. Most do it by way of a `page.rs`.
 //! * `outlet.rs` takes all rounds into a `spool.rs` for each receiver, and sends them from there.
 //! * `life.rs` starts and stops all that, by `config.rs`. `fleet.rs` sends heartbeats and tries remote configurations.
 //! * `health.rs` collects what is wrong, and `status.rs` tells it. `explore.rs` has the commands that only look.
@@ -8,19 +8,15 @@
 mod client;
 mod clock;
 mod config;
-mod discovery;
 mod explore;
 mod fleet;
 mod health;
-mod host;
 mod life;
 mod outlet;
 mod page;
-mod pushed;
 mod saved;
-mod scrape;
-mod scripts;
 mod server;
+mod sources;
 mod spool;
 mod status;
 
@@ -37,7 +33,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use config::Config;
 use config::agent::Profile;
 use config::units::Selector;
-use host::files::Roots;
+use sources::host::Host;
+use sources::host::files::Roots;
 
 const USUAL_FILE: &str = "/etc/saturn-agent/agent.yml";
 
@@ -127,7 +124,7 @@ impl Cli {
             }
             Command::Once { profile } => {
                 config.agent.host.profile = profile.unwrap_or(config.agent.host.profile);
-                text = status::exposition(&host::Host::new(&config.into(), &self.roots).rounds(
+                text = status::exposition(&Host::new(&config.into(), &self.roots).rounds(
                     0,
                     &Default::default(),
                     &Default::default(),

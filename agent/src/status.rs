@@ -2,13 +2,13 @@
 
 use std::fmt::Write as _;
 
-use saturn_proto::exposition::put_sample;
+use saturn_proto::prometheus::exposition::put_sample;
 use saturn_proto::rounds::Round;
 
 use crate::clock;
-use crate::host::files::number;
 use crate::outlet::Outlet;
 use crate::page::Page;
+use crate::sources::host::files::number;
 use crate::spool::Books;
 
 pub(crate) fn resident_bytes() -> f64 {

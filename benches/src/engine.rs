@@ -12,10 +12,9 @@ use saturn_model::{
     Fingerprint, FingerprintCache, Labels, MatchOp, Matcher, Selection, ShardBatch, ShardId, TenantId,
     TimestampMs, append_label_pair,
 };
-use saturn_proto::remote_write::{self, TimeSeries};
+use saturn_proto::prometheus::remote_write::{self, TimeSeries};
 use saturn_proto::snappy;
 use saturn_storage::{Engine, EngineOptions, Offline};
-
 use tokio::task::JoinSet;
 
 use crate::Load;

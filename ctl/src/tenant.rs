@@ -1,6 +1,7 @@
 //! `saturnctl tenant`: the settings of tenants, what they use, and which shards their series go to.
 
 mod life;
+pub(crate) mod metrics;
 mod usage;
 
 use std::path::PathBuf;

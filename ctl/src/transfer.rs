@@ -17,7 +17,7 @@ use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use saturn_model::Matcher;
 use saturn_promql::{parse_duration, parse_selector};
-use saturn_proto::remote_read::TimeSeries;
+use saturn_proto::prometheus::remote_read::TimeSeries;
 use saturn_proto::report::TenantReport;
 
 use crate::api::{Api, Tenant};

@@ -1,12 +1,8 @@
 //! Wire formats, and their conversion to the model.
 //!
-//! * [`remote_write`]: Prometheus remote-write 1.0, walked in place without copying labels; [`remote_write2`]: 2.0,
-//!   written out as 1.0.
-//! * [`remote_read`]: its counterpart, sampled and streamed.
-//! * [`senders`]: all other protocols in which samples come; [`relabel`]: Prometheus's rules that change their labels.
+//! * [`prometheus`]: remote-write, remote-read and the other formats that Prometheus defines.
+//! * [`senders`]: all other protocols in which samples come.
 //! * [`rounds`]: what agents spool and send; [`fleet`]: their heartbeats.
-//! * [`blocks`]: the files of Prometheus's storage, for imports.
-//! * [`histogram`]: the message of a native histogram in both; [`notes`]: those of exemplars and metadata.
 //! * [`snappy`]: block decompression that checks the claimed size before allocating.
 //! * [`report`]: a node's reports for its operator; [`operator`]: how operators authenticate.
 //! * [`audit`]: the format of the audit log.
@@ -16,19 +12,11 @@
 //! Nothing here does IO or knows about shards' owners.
 
 pub mod audit;
-pub mod blocks;
 pub mod convert;
-pub mod exposition;
 mod fields;
 pub mod fleet;
-pub mod histogram;
-pub mod histogram_chunks;
-pub mod notes;
 pub mod operator;
-pub mod relabel;
-pub mod remote_read;
-pub mod remote_write;
-pub mod remote_write2;
+pub mod prometheus;
 pub mod report;
 pub mod rounds;
 pub mod senders;

@@ -48,9 +48,9 @@ pub use records::record::{
 pub use records::record_step::RecordStep;
 pub use records::shard_meta::{RecordChange, SealedWindow, ShardCommand, ShardMeta};
 pub use records::taking::{Leaving, LeavingStep, Taking, TakingStep};
-pub use records::tenants::{
+pub use records::tenant_settings::{
     CRITICAL, DELAY_WRITES, DURABILITY, FOR_EVER, KEY_SETTINGS, OPEN_TABLE, RETENTION, RETENTION_HALF_HOURS,
-    RETENTION_QUARTER_DAYS, SHARDS, SUSPENDED, TENANT_SETTINGS, TenantChanges, TenantRecord, TenantSetting,
-    TenantSpread, Tenants, UNLIMITED, Unit, selector_of,
+    RETENTION_QUARTER_DAYS, SHARDS, SUSPENDED, TENANT_SETTINGS, TenantSetting, UNLIMITED, Unit, selector_of,
 };
+pub use records::tenants::{TenantChanges, TenantRecord, TenantSpread, Tenants};
 pub use shepherd::{Care, Shepherd, Sight, founds};

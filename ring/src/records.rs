@@ -8,4 +8,5 @@ pub(crate) mod record;
 pub(crate) mod record_step;
 pub(crate) mod shard_meta;
 pub(crate) mod taking;
+pub(crate) mod tenant_settings;
 pub(crate) mod tenants;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use saturn_proto::relabel::Rule;
+use saturn_proto::prometheus::relabel::Rule;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

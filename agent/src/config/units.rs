@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use saturn_model::{Labels, METRIC_NAME, MatchOp, Matcher};
-use saturn_proto::exposition::parse_text;
+use saturn_proto::prometheus::exposition::parse_text;
 use serde::Deserialize;
 
 /// `15s`, `1h30m`.

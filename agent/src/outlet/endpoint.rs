@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 use reqwest::Response;
 use saturn_proto::fleet::{LANE_HEADER, REPLAY_RATE_HEADER};
-use saturn_proto::remote_write2::WRITTEN_HEADERS;
+use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
 use saturn_proto::rounds::{self, ROWS_PATH, ROWS_TYPE, Round};
 use saturn_proto::snappy;
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use saturn_model::STALE_NAN_BITS;
-use saturn_proto::relabel::{LabelMap, relabel};
+use saturn_proto::prometheus::relabel::{LabelMap, relabel};
 use saturn_proto::rounds::{ABSENT, Dictionary, Round, Series};
 
 use super::endpoint::{self, Endpoint, Lane, Link};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use saturn_model::{Buckets, CUSTOM_BUCKETS_SCHEMA, CountKind, Histogram, Labels};
-use saturn_proto::relabel::LabelMap;
+use saturn_proto::prometheus::relabel::LabelMap;
 use saturn_proto::rounds::{ABSENT, Detail, Dictionary, Round, Series};
 
 use super::series::{Exposed, MoreLines};

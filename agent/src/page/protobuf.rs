@@ -5,9 +5,9 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use prost::Message;
 use saturn_model::{Labels, TimestampMs};
-use saturn_proto::exposition::bound_text;
-use saturn_proto::histogram::{BucketSpan, PbHistogram};
-use saturn_proto::notes::PbLabel;
+use saturn_proto::prometheus::exposition::bound_text;
+use saturn_proto::prometheus::histogram::{BucketSpan, PbHistogram};
+use saturn_proto::prometheus::notes::PbLabel;
 use saturn_proto::rounds::Detail;
 
 use super::{NO_TIME, Page, Reading};

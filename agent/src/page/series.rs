@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use saturn_model::{METRIC_NAME, MetricMetadata, MetricType, append_label_pair, decode_label_pairs};
-use saturn_proto::exposition::{bound_text, is_plain, parse_text};
-use saturn_proto::relabel::LabelMap;
+use saturn_proto::prometheus::exposition::{bound_text, is_plain, parse_text};
+use saturn_proto::prometheus::relabel::LabelMap;
 
 use super::{END, Page, Reading, TIMED};
 

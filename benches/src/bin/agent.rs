@@ -24,7 +24,7 @@ use clap::Parser;
 use saturn_benches::machine;
 use saturn_chaos_tests::{Agent, NodeExporter, Process, free_ports, now_ms, peer_binary, resident_bytes};
 use saturn_model::{Labels, Memory};
-use saturn_proto::remote_write2::WRITTEN_HEADERS;
+use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
 use saturn_proto::rounds::{Dictionary, KnownDictionaries, read_rows};
 use saturn_proto::senders::{Format, Points};
 use saturn_proto::snappy;

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use saturn_chaos_tests::{Agent, Cluster, ClusterOptions, Tolerance, eventually, free_ports};
 use saturn_model::{Labels, Memory};
-use saturn_proto::remote_write2::WRITTEN_HEADERS;
+use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
 use saturn_proto::senders::{Format, Point, Points};
 use serde_json::{Value, json};
 

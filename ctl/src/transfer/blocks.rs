@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use saturn_model::Matcher;
-use saturn_proto::blocks::{Index, deletions};
-use saturn_proto::remote_read::{Label, TimeSeries};
+use saturn_proto::prometheus::blocks::{Index, deletions};
+use saturn_proto::prometheus::remote_read::{Label, TimeSeries};
 use serde::Deserialize;
 
 use super::writer::Writer;

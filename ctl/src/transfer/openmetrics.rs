@@ -6,8 +6,8 @@ use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 
 use anyhow::{Context as _, bail};
 use saturn_model::{Labels, is_stale_nan};
-use saturn_proto::exposition::{Line, put_line};
-use saturn_proto::remote_read::{PbSample, TimeSeries, labels_to_messages};
+use saturn_proto::prometheus::exposition::{Line, put_line};
+use saturn_proto::prometheus::remote_read::{PbSample, TimeSeries, labels_to_messages};
 
 use super::prometheus::read_piece;
 use super::writer::Writer;

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, bail};
 use prost::Message as _;
 use saturn_model::Matcher;
-use saturn_proto::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse, TimeSeries};
+use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse, TimeSeries};
 use saturn_proto::snappy;
 
 use super::writer::Writer;

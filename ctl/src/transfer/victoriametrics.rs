@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use saturn_proto::remote_read::{Label, PbSample, TimeSeries};
+use saturn_proto::prometheus::remote_read::{Label, PbSample, TimeSeries};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use prost::Message as _;
-use saturn_proto::remote_read::{QueryResult, TimeSeries};
+use saturn_proto::prometheus::remote_read::{QueryResult, TimeSeries};
 use serde::Serialize;
 
 use crate::api::Api;

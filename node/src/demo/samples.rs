@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use saturn_cluster::clock;
 use saturn_model::{Labels, Sample, TimestampMs};
-use saturn_proto::exposition::put_sample;
-use saturn_proto::remote_write::{put_metadata, put_time_series};
+use saturn_proto::prometheus::exposition::put_sample;
+use saturn_proto::prometheus::remote_write::{put_metadata, put_time_series};
 use saturn_proto::snappy;
 
 use super::nodes::{Place, send};

@@ -6,8 +6,8 @@ use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::response::Response;
 use axum::routing::{delete, get, post};
-use saturn_proto::exposition::is_plain;
 use saturn_proto::fleet::{HEARTBEAT_PATH, Heartbeat};
+use saturn_proto::prometheus::exposition::is_plain;
 use serde::Deserialize;
 
 use super::Ingest;

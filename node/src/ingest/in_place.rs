@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, TakenMemory, TimestampMs};
 use saturn_proto::WireError;
-use saturn_proto::remote_write::{SeriesContents, TimeSeries, walk_metadata, walk_request};
-use saturn_proto::remote_write2::{Symbols, TimeSeries2, walk_request2};
+use saturn_proto::prometheus::remote_write::{SeriesContents, TimeSeries, walk_metadata, walk_request};
+use saturn_proto::prometheus::remote_write2::{Symbols, TimeSeries2, walk_request2};
 use saturn_proto::senders::{Format, Settings};
 use saturn_replication::LabelSource;
 
@@ -200,7 +200,7 @@ mod tests {
     use crate::ingest::intake::Written;
     use saturn_model::varint::put_varint;
     use saturn_model::{Fingerprint, FingerprintCache, Limits, Memory, MetricMetadata, TenantId};
-    use saturn_proto::remote_write::put_time_series;
+    use saturn_proto::prometheus::remote_write::put_time_series;
     use saturn_replication::{ShardWrite, Tenant};
     use saturn_ring::Subset;
 
@@ -310,7 +310,7 @@ mod tests {
 
     #[test]
     fn exemplars_come_with_or_without_samples_and_nonsense_is_left_out() {
-        use saturn_proto::remote_write::put_series_message;
+        use saturn_proto::prometheus::remote_write::put_series_message;
         let exemplar = |time, id: &str| Exemplar {
             timestamp: TimestampMs(time),
             value: 1.5,
@@ -329,7 +329,7 @@ mod tests {
         put_series_message(&mut request, [("__name__", "nonsense")], &[], &[exemplar(-1, "b")]);
         for metadata in [described("alone", "h"), described("", "h"), described("both", &"h".repeat(10_000))]
         {
-            saturn_proto::remote_write::put_metadata(&mut request, &metadata);
+            saturn_proto::prometheus::remote_write::put_metadata(&mut request, &metadata);
         }
         let split = split_request(&tenant("t", 0, 1), &fingerprints(), request);
         let Written { samples, exemplars, metadata, refused_notes, .. } = split.written;

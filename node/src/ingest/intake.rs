@@ -19,7 +19,7 @@ use saturn_model::{
     TimestampMs, append_label_pair,
 };
 use saturn_proto::WireError;
-use saturn_proto::remote_write::SeriesContents;
+use saturn_proto::prometheus::remote_write::SeriesContents;
 use saturn_replication::{LabelSource, RefusedNewSeries, ShardWrite, Tenant, WriteError};
 use saturn_ring::{Subset, Tenants};
 use serde::{Deserialize, Serialize};

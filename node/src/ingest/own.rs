@@ -5,7 +5,7 @@ use std::sync::Arc;
 use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, VectorSample};
 use saturn_proto::WireError;
-use saturn_proto::remote_write::SeriesContents;
+use saturn_proto::prometheus::remote_write::SeriesContents;
 use saturn_replication::LabelSource;
 
 use super::Ingest;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use saturn_model::{append_label_pair, decode_label_pairs};
-use saturn_proto::relabel::{LabelMap, relabel};
+use saturn_proto::prometheus::relabel::{LabelMap, relabel};
 use saturn_proto::senders::{Kind, Point, Points};
 
 use super::intake::{Written, allowed_times};

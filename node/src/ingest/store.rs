@@ -10,7 +10,7 @@ use saturn_model::{
     Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, decode_label_pairs,
 };
 use saturn_proto::WireError;
-use saturn_proto::remote_write::SeriesContents;
+use saturn_proto::prometheus::remote_write::SeriesContents;
 use saturn_proto::senders::{DecodeError, Kind, Point, Points, Settings, Value};
 use saturn_query_frontend::LineIsFull;
 use saturn_replication::{LabelSource, Tenant};

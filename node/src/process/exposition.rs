@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use saturn_proto::exposition::Line;
+use saturn_proto::prometheus::exposition::Line;
 use serde_json::{Value, json};
 
 /// OpenMetrics in the older text format. There, help and type belong to the name with its suffix.

@@ -10,9 +10,9 @@ use axum::response::{IntoResponse, Response};
 use prost::Message as _;
 use saturn_cluster::Coordinator;
 use saturn_model::{OverBudget, SampleBudget, Selection, SeriesColumns, TimestampMs, Windows};
-use saturn_proto::histogram::PbHistogram;
-use saturn_proto::histogram_chunks::histogram_chunks;
-use saturn_proto::remote_read::{
+use saturn_proto::prometheus::histogram::PbHistogram;
+use saturn_proto::prometheus::histogram_chunks::histogram_chunks;
+use saturn_proto::prometheus::remote_read::{
     Chunk, ChunkedReadResponse, ChunkedSeries, PbSample, Query, QueryResult, ReadRequest, ReadResponse,
     TimeSeries, frame, labels_to_messages, xor_chunks,
 };

@@ -11,9 +11,9 @@ use saturn_model::varint::put_varint;
 use super::dictionary::{Dictionary, Series};
 use super::{Round, is_absent};
 use crate::fields::{WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
-use crate::histogram::PbHistogram;
-use crate::notes::PbExemplar;
-use crate::remote_write::{put_bytes, put_metadata};
+use crate::prometheus::histogram::PbHistogram;
+use crate::prometheus::notes::PbExemplar;
+use crate::prometheus::remote_write::{put_bytes, put_metadata};
 
 /// Rounds of one source that follow each other with the same dictionary. So the samples of each series stay in their order.
 fn runs(rounds: &[Round]) -> Vec<Vec<&Round>> {

@@ -60,7 +60,7 @@ struct PbSeries {
     tags: Vec<String>,
     /// Its fields are those of remote-write, in seconds.
     #[prost(message, repeated, tag = "4")]
-    points: Vec<crate::remote_read::PbSample>,
+    points: Vec<crate::prometheus::remote_read::PbSample>,
     #[prost(int32, tag = "5")]
     r#type: i32,
     #[prost(string, optional, tag = "7")]

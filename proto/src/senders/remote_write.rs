@@ -8,9 +8,9 @@ use saturn_model::{CounterResetHint, Exemplar, MetricType};
 use super::message::Item;
 use super::points::{DecodeError, Kind, Point, Points, Skip, Value};
 use super::tags::{Rank, Tags};
-use crate::histogram::PbHistogram;
-use crate::remote_write::{TimeSeries, walk_metadata};
-use crate::remote_write2::{Symbols, TimeSeries2};
+use crate::prometheus::histogram::PbHistogram;
+use crate::prometheus::remote_write::{TimeSeries, walk_metadata};
+use crate::prometheus::remote_write2::{Symbols, TimeSeries2};
 
 /// A series of either version.
 struct Series<'a> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 
-use crate::relabel::Rule;
+use crate::prometheus::relabel::Rule;
 
 /// What `recommended` stands for among promoted attributes: the list in Prometheus's guide.
 const RECOMMENDED: [&str; 19] = [

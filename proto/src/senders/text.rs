@@ -5,8 +5,8 @@ use saturn_model::{Exemplar, Labels, METRIC_NAME, MetricType, TimestampMs};
 use super::message::Item;
 use super::points::{DecodeError, Kind, Point, Points, Skip, ms_of_seconds, utf8};
 use super::tags::{Rank, Tags};
-use crate::exposition::{Line, bound_text, parse_text};
 use crate::fields::Fields;
+use crate::prometheus::exposition::{Line, bound_text, parse_text};
 
 /// Which of Prometheus's formats a body has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use saturn_model::TenantId;
 use serde::{Deserialize, Serialize};
 
-use crate::records::tenants::{TenantChanges, TenantSetting};
+use super::tenant_settings::TenantSetting;
+use crate::records::tenants::TenantChanges;
 
 /// Maximum number of keys: every node holds all of them.
 const KEYS_MAX: usize = 10_000;

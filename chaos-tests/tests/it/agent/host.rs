@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{Agent, NodeExporter};
-use saturn_proto::exposition::Line;
+use saturn_proto::prometheus::exposition::Line;
 use serde_json::json;
 
 use super::{RECORDED, Receiver, items, recorded, text, until};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_model::Memory;
-use saturn_proto::relabel::{LabelMap, Rule, relabel};
+use saturn_proto::prometheus::relabel::{LabelMap, Rule, relabel};
 use saturn_proto::senders::{Dialect, Encoding, Format, Points, Statsd, Syntax, fuzz};
 use serde_json::{Value, json};
 

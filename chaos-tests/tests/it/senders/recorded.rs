@@ -6,7 +6,7 @@ use std::net::{TcpStream, UdpSocket};
 use anyhow::{Context as _, Result, ensure};
 use prost::Message as _;
 use saturn_chaos_tests::{Cluster, Endpoint, free_ports, now_ms};
-use saturn_proto::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse};
+use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse};
 use saturn_proto::senders::Format;
 use saturn_proto::snappy;
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use saturn_proto::fleet::REPLAY_RATE_HEADER;
-use saturn_proto::remote_write2::WRITTEN_HEADERS;
+use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
 use saturn_proto::rounds::ROWS_TYPE;
 use saturn_proto::senders::Format;
 

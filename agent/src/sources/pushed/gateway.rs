@@ -120,7 +120,7 @@ fn written(points: &Points) -> Response {
     let floats = values().filter(|value| matches!(value, Value::Float(_))).count();
     let counts =
         [floats, values().count() - floats, points.iter().map(|(_, point)| point.exemplars.len()).sum()];
-    for (name, count) in saturn_proto::remote_write2::WRITTEN_HEADERS.into_iter().zip(counts) {
+    for (name, count) in saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS.into_iter().zip(counts) {
         answer.headers_mut().insert(name, count.into());
     }
     answer

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use saturn_model::{CounterResetHint, Histogram, Span};
 
-use crate::remote_read::{BitStream, Chunk, put_xor};
+use super::remote_read::{BitStream, Chunk, put_xor};
 
 /// `Chunk.Encoding.FLOAT_HISTOGRAM`.
 const ENCODING_FLOAT_HISTOGRAM: i32 = 3;

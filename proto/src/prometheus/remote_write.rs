@@ -12,10 +12,10 @@ use saturn_model::{
     Exemplar, Histogram, InvalidHistogram, InvalidLabels, MetricMetadata, Sample, TimestampMs,
 };
 
+use super::histogram::PbHistogram;
+use super::notes::{PbExemplar, PbMetadata};
 use crate::WireError;
 use crate::fields::{Field, Fields, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
-use crate::histogram::PbHistogram;
-use crate::notes::{PbExemplar, PbMetadata};
 
 /// Tag of a message or text in field 1.
 const TAG_1_BYTES: u8 = 1 << 3 | 2;
@@ -438,8 +438,10 @@ mod tests {
 
     #[test]
     fn exemplars_and_metadata_are_walked_apart() {
-        let label =
-            |name: &str, value: &str| crate::notes::PbLabel { name: name.into(), value: value.into() };
+        let label = |name: &str, value: &str| crate::prometheus::notes::PbLabel {
+            name: name.into(),
+            value: value.into(),
+        };
         let exemplar = |labels| PbExemplar { labels, value: 2.5, timestamp: 7 };
         let (good, bad) =
             (exemplar(vec![label("id", "x")]), exemplar(vec![label("a", "1"), label("a", "2")]));

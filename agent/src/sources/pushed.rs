@@ -16,8 +16,8 @@ use saturn_proto::senders::{Dialect, Kind, Point, Points, Statsd};
 use tokio::net::{UdpSocket, UnixDatagram};
 use tokio::task::spawn_local;
 
+use super::host::files::{number, words};
 use crate::clock::{self, Schedule, hash};
-use crate::host::files::{number, words};
 use crate::outlet::{Lane, Outlet};
 use totals::{Totals, room};
 

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 use tokio::task::{AbortHandle, spawn_local};
 
+use super::discovery::Found;
 use crate::client::Client;
 use crate::clock::{self, Schedule, hash};
 use crate::config::job::Job;
-use crate::discovery::Found;
 use crate::outlet::Outlet;
 use group::Group;
 use scraper::Scraper;

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::Objects;
 use crate::client::text_of;
 use crate::config::discovery::Role;
-use crate::discovery::{Meta, entries, items};
+use crate::sources::discovery::{Meta, entries, items};
 
 /// In the order in which a node's addresses are preferred.
 const ADDRESS_TYPES: [&str; 6] =

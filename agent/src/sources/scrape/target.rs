@@ -2,12 +2,12 @@
 
 use anyhow::{Context as _, ensure};
 use saturn_model::Labels;
-use saturn_proto::relabel::{LabelMap, relabel};
+use saturn_proto::prometheus::relabel::{LabelMap, relabel};
 
 use crate::config::job::Job;
 use crate::config::units::{Address, Time};
-use crate::discovery::ADDRESS;
 use crate::page::layout::labels_of;
+use crate::sources::discovery::ADDRESS;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Target {

@@ -15,7 +15,7 @@ use anyhow::ensure;
 use futures::future::{FutureExt as _, LocalBoxFuture, join_all};
 use reqwest::Response;
 use saturn_model::Labels;
-use saturn_proto::relabel::LabelMap;
+use saturn_proto::prometheus::relabel::LabelMap;
 use serde_json::Value;
 use tokio::sync::Notify;
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow, ensure};
 use foldhash::quality::FixedState;
 use saturn_model::{Histogram, Labels, METRIC_NAME};
-use saturn_proto::exposition::is_plain;
-use saturn_proto::relabel::{LabelMap, relabel};
+use saturn_proto::prometheus::exposition::is_plain;
+use saturn_proto::prometheus::relabel::{LabelMap, relabel};
 use saturn_proto::rounds::{ABSENT, Round, Series};
 use saturn_proto::senders::Syntax;
 

@@ -6,7 +6,7 @@
 use prost::Message;
 use saturn_model::{Labels, MatchOp, Matcher, MatcherError};
 
-use crate::histogram::PbHistogram;
+use super::histogram::PbHistogram;
 
 /// Samples of one XOR chunk, as in Prometheus's blocks.
 const CHUNK_SAMPLES_MAX: usize = 120;

@@ -8,7 +8,7 @@ use regex::Regex;
 use saturn_model::compile_anchored_regex;
 use serde::Deserialize;
 
-use crate::exposition::is_plain;
+use super::exposition::is_plain;
 
 /// A rule can double a value or the number of labels. Beyond these, which no tenant may have, no further rule is applied.
 const TEXT_BYTES_MAX: usize = 1 << 16;

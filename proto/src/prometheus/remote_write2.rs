@@ -1,7 +1,7 @@
 //! Prometheus remote-write 2.0 (`io.prometheus.write.v2.Request`), walked in place.
 //!
 //! A request stores each text once, as a symbol, and series refer to symbols by number. As in
-//! [`remote_write`](crate::remote_write), nothing is copied. Only `senders/remote_write.rs` reads start timestamps.
+//! [`remote_write`](super::remote_write), nothing is copied. Only `senders/remote_write.rs` reads start timestamps.
 //!
 //! Source: `prompb/io/prometheus/write/v2/types.proto` of Prometheus.
 
@@ -11,10 +11,10 @@ use saturn_model::{
     Exemplar, Histogram, InvalidHistogram, Labels, MetricMetadata, MetricType, Sample, TimestampMs,
 };
 
+use super::histogram::PbHistogram;
+use super::remote_write::{SeriesContents, walk_sample};
 use crate::WireError;
 use crate::fields::{Field, Fields};
-use crate::histogram::PbHistogram;
-use crate::remote_write::{SeriesContents, walk_sample};
 
 /// In an answer, what was written: samples, histograms, exemplars.
 pub const WRITTEN_HEADERS: [&str; 3] = [

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 
 pub use chunks::decode_chunk;
 
-use crate::remote_read::{Label, TimeSeries};
+use super::remote_read::{Label, TimeSeries};
 use saturn_model::varint::{take_varint, unzigzag};
 
 const INDEX_MAGIC: [u8; 4] = [0xba, 0xaa, 0xd7, 0x00];

@@ -4,8 +4,8 @@ use saturn_model::varint::{take_varint, unzigzag};
 use saturn_model::{CUSTOM_BUCKETS_SCHEMA, is_stale_nan};
 
 use crate::WireError;
-use crate::histogram::{BucketSpan, PbHistogram};
-use crate::remote_read::{PbSample, TimeSeries};
+use crate::prometheus::histogram::{BucketSpan, PbHistogram};
+use crate::prometheus::remote_read::{PbSample, TimeSeries};
 
 /// Sizes in bits of the numbers of histograms, by how many ones announce them.
 const VARBIT_SIZES: &[u32] = &[0, 3, 6, 9, 12, 18, 25, 56, 64];
@@ -250,8 +250,8 @@ mod tests {
     use saturn_model::{Buckets, CounterResetHint, Histogram, STALE_NAN_BITS};
 
     use super::*;
-    use crate::histogram_chunks::histogram_chunks;
-    use crate::remote_read::{Chunk, xor_chunks};
+    use crate::prometheus::histogram_chunks::histogram_chunks;
+    use crate::prometheus::remote_read::{Chunk, xor_chunks};
 
     fn decode(chunks: &[Chunk]) -> TimeSeries {
         let mut series = TimeSeries::default();

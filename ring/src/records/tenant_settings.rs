@@ -1,0 +1,358 @@
+//! The settings that tenants and API keys can have, with their units, bounds and defaults.
+
+use saturn_model::Limits;
+
+pub(super) const DAY_MS: u64 = 24 * 3_600_000;
+/// A value of [`Unit::Kept`]: for ever.
+pub const FOR_EVER: u64 = u64::MAX;
+
+/// Name of the setting for how long samples are kept.
+pub const RETENTION: &str = "retention";
+/// Name of the setting for how long the edges of half-hours are kept.
+pub const RETENTION_HALF_HOURS: &str = "retention_half_hours";
+/// Name of the setting for how long the edges of quarters of days are kept.
+pub const RETENTION_QUARTER_DAYS: &str = "retention_quarter_days";
+/// Name of the setting for how long the edges of every five minutes are kept.
+pub(super) const RETENTION_FIVE_MINUTES: &str = "retention_five_minutes";
+/// Settings that a tenant can also have for some of its series. Then a selector follows the name: `retention{job="ledger"}`. Where
+/// one of the others is not set, it is as `retention`, and no five minutes are kept.
+pub(super) const KEPT: [&str; 4] =
+    [RETENTION, RETENTION_HALF_HOURS, RETENTION_QUARTER_DAYS, RETENTION_FIVE_MINUTES];
+/// Name of the setting that says when a replica acknowledges a write.
+pub const DURABILITY: &str = "durability";
+/// Name of the setting for the number of shards.
+pub const SHARDS: &str = "shards";
+/// Name of the setting that turns all requests of a tenant away.
+pub const SUSPENDED: &str = "suspended";
+/// Name of the setting that says whether senders over their rate should send again.
+pub const DELAY_WRITES: &str = "delay_writes";
+/// Name of the setting that says whether the archive has the tenant's samples as tables, too.
+pub const OPEN_TABLE: &str = "open_table";
+/// A value of [`Unit::Count`] and [`Unit::Bytes`], where the setting allows it: no limit.
+pub const UNLIMITED: u64 = u64::MAX;
+
+/// What a value counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    /// Things.
+    Count,
+    /// Bytes.
+    Bytes,
+    /// Milliseconds.
+    Time,
+    /// Milliseconds, or [`FOR_EVER`].
+    Kept,
+    /// 0: an fdatasync; 1: the write to the log, which is synced at an interval.
+    Durability,
+    /// 0: no; 1: yes.
+    Switch,
+}
+
+/// A setting that tenants have, or API keys.
+#[derive(Clone, Copy, Debug)]
+pub struct TenantSetting {
+    /// Its name.
+    pub name: &'static str,
+    /// What its value counts.
+    pub unit: Unit,
+    /// The least that is accepted.
+    pub min: u64,
+    /// The most that is accepted.
+    pub max: u64,
+    /// One sentence for operators.
+    pub help: &'static str,
+}
+
+/// Every setting, in the order in which they are shown.
+pub const TENANT_SETTINGS: &[TenantSetting] = &[
+    TenantSetting {
+        name: RETENTION,
+        unit: Unit::Kept,
+        min: 2 * 3_600_000,
+        max: 876_000 * 3_600_000,
+        help: "How long samples are kept, in whole days.",
+    },
+    TenantSetting {
+        name: RETENTION_FIVE_MINUTES,
+        unit: Unit::Kept,
+        min: 0,
+        max: 876_000 * 3_600_000,
+        help: "How long the edges of every five minutes are kept, for series with a sample every few seconds. 0s: not at all.",
+    },
+    TenantSetting {
+        name: RETENTION_HALF_HOURS,
+        unit: Unit::Kept,
+        min: 0,
+        max: 876_000 * 3_600_000,
+        help: "How long the edges of each half-hour are kept, for graphs of months. At least as long as retention.",
+    },
+    TenantSetting {
+        name: RETENTION_QUARTER_DAYS,
+        unit: Unit::Kept,
+        min: 0,
+        max: 876_000 * 3_600_000,
+        help: "How long the edges of each quarter of a day are kept, for graphs of years. At least as long as retention.",
+    },
+    TenantSetting {
+        name: DURABILITY,
+        unit: Unit::Durability,
+        min: 0,
+        max: 1,
+        help: "When a replica acknowledges a write: fsync, after syncing its log to disk; interval, after \
+             writing to its log.",
+    },
+    TenantSetting {
+        name: SHARDS,
+        unit: Unit::Count,
+        min: 0,
+        max: 4096,
+        help: "Number of shards that hold the series. 0: all shards.",
+    },
+    TenantSetting {
+        name: SUSPENDED,
+        unit: Unit::Switch,
+        min: 0,
+        max: 1,
+        help: "Whether the tenant's writes, queries and rules are refused. Its samples are kept.",
+    },
+    TenantSetting {
+        name: OPEN_TABLE,
+        unit: Unit::Switch,
+        min: 0,
+        max: 1,
+        help: "Whether the archive also has the samples by hours, as Parquet without encryption.",
+    },
+    WRITE_RATE,
+    WRITE_BURST,
+    TenantSetting {
+        name: DELAY_WRITES,
+        unit: Unit::Switch,
+        min: 0,
+        max: 1,
+        help: "What a sender above write_rate_max is told. yes: to try again later; no: that the samples are refused.",
+    },
+    TenantSetting {
+        name: "write_body_bytes_max",
+        unit: Unit::Bytes,
+        min: 1024,
+        max: 1 << 30,
+        help: "Maximum size of a write request as it is sent, compressed.",
+    },
+    TenantSetting {
+        name: "write_decoded_bytes_max",
+        unit: Unit::Bytes,
+        min: 1024,
+        max: 1 << 30,
+        help: "Maximum size of a write request after decompression.",
+    },
+    TenantSetting {
+        name: "labels_per_series_max",
+        unit: Unit::Count,
+        min: 1,
+        max: 1000,
+        help: "Maximum number of labels of a series, including its name.",
+    },
+    TenantSetting {
+        name: "label_name_bytes_max",
+        unit: Unit::Bytes,
+        min: 1,
+        max: 65_536,
+        help: "Maximum length of a label name.",
+    },
+    TenantSetting {
+        name: "label_value_bytes_max",
+        unit: Unit::Bytes,
+        min: 1,
+        max: 65_536,
+        help: "Maximum length of a label value.",
+    },
+    TenantSetting {
+        name: "past_max",
+        unit: Unit::Kept,
+        min: 60_000,
+        max: FOR_EVER,
+        help: "How old a sample may be when it arrives.",
+    },
+    TenantSetting {
+        name: "future_max",
+        unit: Unit::Time,
+        min: 0,
+        max: 7 * DAY_MS,
+        help: "How far in the future the timestamp of a sample may be.",
+    },
+    TenantSetting {
+        name: "series_max",
+        unit: Unit::Count,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum number of active series. Beyond it, new series are refused.",
+    },
+    TenantSetting {
+        name: "series_per_metric_max",
+        unit: Unit::Count,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum number of active series with the same name.",
+    },
+    TenantSetting {
+        name: "hosts_max",
+        unit: Unit::Count,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum number of hosts in the label instance of active series, without their ports.",
+    },
+    TenantSetting {
+        name: "stored_bytes_max",
+        unit: Unit::Bytes,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum size of the tenant's samples on disk, counting one copy. Beyond it, writes are refused.",
+    },
+    QUERY_RATE,
+    TenantSetting {
+        name: "queries_running_max",
+        unit: Unit::Count,
+        min: 1,
+        max: UNLIMITED,
+        help: "Maximum number of queries that run at the same time on each node. Others wait.",
+    },
+    TenantSetting {
+        name: "query_bytes_max",
+        unit: Unit::Bytes,
+        min: 1,
+        max: 1 << 20,
+        help: "Maximum length of a query.",
+    },
+    TenantSetting {
+        name: "query_samples_max",
+        unit: Unit::Count,
+        min: 1,
+        max: 10_000_000_000,
+        help: "Maximum number of samples that a query may hold in memory.",
+    },
+    TenantSetting {
+        name: "query_memory_max",
+        unit: Unit::Bytes,
+        min: 1 << 20,
+        max: UNLIMITED,
+        help: "Maximum memory that the series of a query may take.",
+    },
+    TenantSetting {
+        name: "query_range_max",
+        unit: Unit::Kept,
+        min: 60_000,
+        max: FOR_EVER,
+        help: "Maximum time from the start to the end of a query.",
+    },
+    TenantSetting {
+        name: "query_timeout",
+        unit: Unit::Time,
+        min: 1,
+        max: 3_600_000,
+        help: "Maximum run time of a query.",
+    },
+    TenantSetting {
+        name: "query_series_max",
+        unit: Unit::Count,
+        min: 1,
+        max: 1_000_000_000,
+        help: "Maximum number of series that a selector may match.",
+    },
+];
+
+const WRITE_RATE: TenantSetting = TenantSetting {
+    name: "write_rate_max",
+    unit: Unit::Count,
+    min: 1,
+    max: UNLIMITED,
+    help: "Maximum number of samples per second, over some time and on all nodes together.",
+};
+const WRITE_BURST: TenantSetting = TenantSetting {
+    name: "write_burst_max",
+    unit: Unit::Count,
+    min: 1,
+    max: UNLIMITED,
+    help: "Maximum number of samples above that rate, if there were fewer before.",
+};
+const QUERY_RATE: TenantSetting = TenantSetting {
+    name: "query_rate_max",
+    unit: Unit::Count,
+    min: 1,
+    max: UNLIMITED,
+    help: "Maximum number of queries and similar requests per second, on all nodes together.",
+};
+
+/// What can be set for an API key.
+pub const KEY_SETTINGS: &[TenantSetting] = &[
+    TenantSetting {
+        name: CRITICAL,
+        unit: Unit::Switch,
+        min: 0,
+        max: 1,
+        help: "Whether requests with this key come first when there are too many.",
+    },
+    WRITE_RATE,
+    WRITE_BURST,
+    QUERY_RATE,
+];
+/// Name of the setting of keys whose requests come first.
+pub const CRITICAL: &str = "critical";
+
+impl TenantSetting {
+    /// The setting of a name.
+    pub fn named(name: &str) -> Option<&'static Self> {
+        let name = selector_of(name).map_or(name, |(name, _)| name);
+        TENANT_SETTINGS.iter().find(|setting| setting.name == name)
+    }
+
+    /// The setting of a name that keys have.
+    pub fn of_keys(name: &str) -> Option<&'static Self> {
+        KEY_SETTINGS.iter().find(|setting| setting.name == name)
+    }
+
+    /// Whether a value is within the bounds.
+    pub fn accepts(&self, value: u64) -> bool {
+        (self.min..=self.max).contains(&value) || (self.unit == Unit::Kept && value == FOR_EVER)
+    }
+
+    /// A value as operators write it.
+    pub fn text(&self, value: u64) -> String {
+        match (self.unit, value) {
+            (Unit::Kept, FOR_EVER) => "forever".to_owned(),
+            (Unit::Kept | Unit::Time, _) => duration(value),
+            (Unit::Durability, 0) => "fsync".to_owned(),
+            (Unit::Durability, _) => "interval".to_owned(),
+            (Unit::Switch, _) => if value == 0 { "no" } else { "yes" }.to_owned(),
+            (Unit::Count | Unit::Bytes, UNLIMITED) => "unlimited".to_owned(),
+            (Unit::Count | Unit::Bytes, _) => value.to_string(),
+        }
+    }
+
+    /// What holds where nothing is set.
+    pub(super) fn built_in(&self) -> u64 {
+        let mut limits = Limits::default();
+        match limits.by_name().into_iter().find(|(name, _)| *name == self.name) {
+            Some((_, limit)) => limit.get(),
+            None if self.name == RETENTION => 30 * DAY_MS,
+            None if self.name == RETENTION_HALF_HOURS => 90 * DAY_MS,
+            None if self.name == RETENTION_QUARTER_DAYS => 730 * DAY_MS,
+            None => 0,
+        }
+    }
+}
+
+/// The name and the selector of a setting for some series.
+pub fn selector_of(name: &str) -> Option<(&str, &str)> {
+    let (setting, selector) = name.split_at(name.find('{')?);
+    KEPT.contains(&setting).then_some((setting, selector))
+}
+
+/// The shortest text of a duration in one unit.
+fn duration(ms: u64) -> String {
+    let units = [("d", DAY_MS), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
+    match units.into_iter().find(|(_, length)| ms > 0 && ms.is_multiple_of(*length)) {
+        Some((unit, length)) => format!("{}{unit}", ms / length),
+        None if ms == 0 => "0s".to_owned(),
+        None => format!("{ms}ms"),
+    }
+}
