@@ -8,6 +8,7 @@
 //!   `sealed.rs`.
 //! * `tenant.rs`: which tenant a request is for.
 //! * `web_config.rs`: users and TLS, as a file states them; `users.rs`: their passwords; `tls.rs`: certificates.
+//! * `networks.rs`: where tenants may have notifications sent.
 //! * `audit.rs`: what was changed, and who was refused.
 
 pub(crate) mod audit;
@@ -16,6 +17,7 @@ pub(crate) mod credentials;
 pub(crate) mod door;
 mod failures;
 mod issuers;
+pub(crate) mod networks;
 mod provider;
 mod roles;
 pub(crate) mod sealed;
@@ -38,13 +40,11 @@ use axum::response::{IntoResponse as _, Response};
 use saturn_proto::audit::AuditEntry;
 use saturn_ring::Scope;
 
-use crate::prometheus::answer::ApiError;
+use crate::api::FORM_BYTES_MAX;
+use crate::api::error::ApiError;
 use caller::{Caller, Proof};
 use credentials::Credentials;
 use door::client_of;
-
-/// Largest form of a request that changes something.
-const FORM_BYTES_MAX: usize = 1 << 20;
 
 /// Whether the admin endpoints are on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

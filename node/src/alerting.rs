@@ -4,7 +4,7 @@
 //! with what is stored there (`owner.rs`, `ledger.rs`); all others ask the owner (`questions.rs`).
 //!
 //! * `desk.rs`: a tenant's rules, Alertmanager configuration, alerts and silences, in a shard that follows from the tenant.
-//!   `outbox.rs` sends its notifications, `networks.rs` says where they may go, and `invitation.rs` makes the links in them.
+//!   `outbox.rs` sends its notifications, and `invitation.rs` makes the links in them.
 //! * `evaluator.rs`: a group of rules, in a shard that follows from the group's name, so that the groups of a tenant are spread
 //!   over the nodes. What only it needs is in `evaluator/`. `balance.rs` moves rules away from
 //!   busy nodes, and `ending.rs` ends the series of groups that are gone.
@@ -18,7 +18,6 @@ mod evaluator;
 mod invitation;
 mod ledger;
 mod metrics;
-pub(crate) mod networks;
 mod outbox;
 mod owner;
 mod query;

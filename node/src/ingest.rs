@@ -6,11 +6,9 @@
 //! * `intake.rs` knows no protocol: it checks series and samples, cuts them into one batch per shard, and writes them. `store.rs` calls it,
 //!   and has the answers that senders get if it fails.
 //! * `agents.rs` has the API of the fleet, and `dictionaries.rs` what the rows of agents refer to.
-//! * `own.rs` is for what the node makes itself, `gate.rs` for more than it can take, `delays.rs` knows how late samples arrive,
-//!   and `usage.rs` writes down who sent and asked how much.
+//! * `own.rs` is for what the node makes itself, `gate.rs` for more than it can take, and `delays.rs` knows how late samples arrive.
 
 pub(crate) mod agents;
-pub(crate) mod canary;
 pub(crate) mod delays;
 pub(crate) mod dictionaries;
 pub(crate) mod gate;
@@ -25,7 +23,6 @@ mod push;
 pub(crate) mod settings;
 pub(crate) mod sources;
 mod store;
-pub(crate) mod usage;
 
 use std::sync::Arc;
 
@@ -41,8 +38,8 @@ use crate::ingest::metrics::WriteMetrics;
 use crate::ingest::owners::known::Owners;
 use crate::ingest::settings::KnownSettings;
 use crate::life::Now;
-use crate::prometheus::read_path::reads::Reads;
 use crate::quotas::Quotas;
+use crate::quotas::reads::Reads;
 
 /// Does what writes need all the time, for ever.
 pub(crate) async fn look_after(ingest: Ingest) {
@@ -51,7 +48,7 @@ pub(crate) async fn look_after(ingest: Ingest) {
         ingest.known.forget_unused(),
         ingest.owners.forget_unused(),
         owners::fleet::keep(&ingest),
-        usage::keep(ingest.clone())
+        own::usage::keep(ingest.clone())
     );
 }
 

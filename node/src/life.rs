@@ -7,7 +7,8 @@ use saturn_query_frontend::Frontend;
 use saturn_storage::Engine;
 use tokio::sync::watch;
 
-use crate::prometheus::read_path::QuorumSource;
+use crate::api::error::ApiError;
+use crate::read_path::QuorumSource;
 
 /// A node's life.
 #[derive(Clone)]
@@ -48,6 +49,12 @@ impl Life {
 #[derive(Debug, thiserror::Error)]
 #[error("this node is not ready yet: {0}")]
 pub(crate) struct NotReady(String);
+
+impl From<NotReady> for ApiError {
+    fn from(error: NotReady) -> Self {
+        Self::unavailable(error.to_string())
+    }
+}
 
 /// The state of the node, as requests see it.
 #[derive(Clone)]

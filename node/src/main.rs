@@ -1,16 +1,18 @@
-//! `saturn`: the server. Every node has every role.
+//! `saturn`: the server.
 //!
-//! * [`ingest`]: a sample in. [`prometheus`]: a query out. [`operator`]: the pages of whoever runs it. [`access`]: who may do
-//!   what; every request passes it. [`http`]: all endpoints on one page.
+//! * [`http`]: all endpoints on one page. Each request passes [`access`] and [`quotas`], and is answered in the terms of [`api`].
+//! * [`ingest`]: a sample in. [`prometheus`]: a query out, by way of [`read_path`]. [`alerting`]: rules and notifications.
+//!   [`operator`]: the endpoints of whoever runs the cluster. [`ui`]: pages for browsers.
+//! * [`archiving`]: samples to the object store, and back.
 //! * [`server`]: what a node does from start to end; [`life`]: how far it is; [`config`]: its settings; [`reload`]: those that
 //!   change while it runs.
-//! * [`canary`]: test samples.
 //! * [`demo`]: a whole cluster on this machine.
 //!
 //! The node's part in its cluster is the crate `saturn_cluster`.
 
 mod access;
 mod alerting;
+mod api;
 mod archiving;
 mod config;
 mod demo;
@@ -21,6 +23,7 @@ mod operator;
 mod process;
 mod prometheus;
 mod quotas;
+mod read_path;
 mod reload;
 mod server;
 mod ui;

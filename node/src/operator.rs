@@ -17,9 +17,9 @@ use saturn_cluster::Clock;
 use saturn_ring::{NodeId, Zone};
 
 use crate::access::Access;
+use crate::api::error::ApiError;
 use crate::archiving::Archiving;
 use crate::life::Now;
-use crate::prometheus::answer::ApiError;
 use crate::reload::Reloader;
 
 /// What operators need.

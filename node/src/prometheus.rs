@@ -1,19 +1,17 @@
 //! Prometheus's API: a query in, JSON out.
 //!
-//! `query.rs` is the beginning of a query's way; `params.rs` reads its parameters, `read_path.rs` fetches its series, and
-//! `answer.rs` writes what comes of it.
+//! `query.rs` is the beginning of a query's way; [`crate::read_path`] fetches its series, and
+//! `results.rs` writes what comes of it.
 
 pub(crate) mod absent;
-pub(crate) mod answer;
 mod ast;
 mod exemplars;
 mod federate;
 pub(crate) mod home;
 mod lists;
-pub(crate) mod params;
 mod query;
-pub(crate) mod read_path;
 mod remote_read;
+mod results;
 pub(crate) mod routes;
 mod trace;
 

@@ -8,6 +8,7 @@
 
 mod account;
 mod metrics;
+pub(crate) mod reads;
 mod shares;
 
 use std::collections::HashMap;
@@ -19,8 +20,9 @@ use saturn_model::TenantId;
 use saturn_replication::{RefusedNewSeries, Tenant};
 
 use crate::access::caller::Caller;
-use crate::prometheus::answer::ApiError;
+use crate::api::error::ApiError;
 use account::Account;
+
 pub(crate) use account::{Allowance, Good, Payer};
 pub(crate) use metrics::Counted;
 use metrics::TenantMetrics;

@@ -35,12 +35,12 @@ use crate::alerting::{Alerting, questions};
 use crate::archiving::Archiving;
 use crate::config::Config;
 use crate::http::{self, Endpoints};
-use crate::ingest::canary::Canary;
 use crate::ingest::delays::Delays;
 use crate::ingest::dictionaries::Dictionaries;
 use crate::ingest::gate::Gate;
 use crate::ingest::intake::KnownSeries;
 use crate::ingest::metrics::WriteMetrics;
+use crate::ingest::own::canary::Canary;
 use crate::ingest::sources::Sources;
 use crate::ingest::{self, Ingest};
 use crate::life::{Life, Now, Serving};
@@ -50,11 +50,10 @@ use crate::process::logging::LogLevel;
 use crate::process::memory;
 use crate::process::memory::MemoryMetrics;
 use crate::process::metrics::ProcessMetrics;
-use crate::prometheus::Queries;
-use crate::prometheus::home;
-use crate::prometheus::read_path::QuorumSource;
-use crate::prometheus::read_path::reads::Reads;
+use crate::prometheus::{Queries, home};
 use crate::quotas::Quotas;
+use crate::quotas::reads::Reads;
+use crate::read_path::QuorumSource;
 use crate::reload::{ReadSettings, Reloader};
 
 /// How long requests in flight may take when the node stops.

@@ -15,7 +15,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use rust_embed::{Embed, EmbeddedFile};
 
-use crate::prometheus::answer::ApiError;
+use crate::api::error::ApiError;
 
 /// What `npm run build` writes in `ui/`. Next to most files is the same one, compressed.
 #[derive(Embed)]

@@ -8,7 +8,7 @@ use saturn_model::TenantId;
 use saturn_ring::{CRITICAL, Grant, Key, Scope};
 
 use super::Right;
-use crate::prometheus::answer::ApiError;
+use crate::api::error::ApiError;
 
 /// Who sends a request.
 #[derive(Clone, Debug)]

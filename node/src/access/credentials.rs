@@ -20,8 +20,8 @@ use super::sealed;
 use super::session::Person;
 use super::users::name_and_password;
 use super::web_config::{Web, WebConfig};
+use crate::api::error::ApiError;
 use crate::life::Now;
-use crate::prometheus::answer::ApiError;
 
 /// Proxies add these.
 const PASSED_ON: [&str; 3] = ["forwarded", "via", "x-forwarded-for"];

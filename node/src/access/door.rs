@@ -35,6 +35,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use tower::ServiceExt as _;
 
 use super::web_config::{Web, WebConfig};
+use crate::api::error::ApiError;
 
 /// A new connection must send its first bytes within this time.
 const FIRST_BYTES_WITHIN: Duration = Duration::from_secs(10);
@@ -414,4 +415,15 @@ fn describe(error: &axum::Error) -> String {
         error = source;
     }
     error.to_string()
+}
+
+impl From<BodyError> for ApiError {
+    fn from(error: BodyError) -> Self {
+        let text = error.to_string();
+        match error {
+            BodyError::TooLarge { .. } => Self::too_large(text),
+            BodyError::OutOfMemory(_) => Self::unavailable(text),
+            BodyError::Broken(_) => Self::bad_data(text),
+        }
+    }
 }

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Query, Request, State};
-use axum::http::HeaderValue;
-use axum::http::Method;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, SET_COOKIE};
+use axum::http::{HeaderValue, Method};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::get;
 use saturn_proto::audit::AuditEntry;
@@ -19,7 +18,8 @@ use super::door::client_of;
 use super::provider::{Attempt, Provider};
 use super::session::{ATTEMPT, Person, SESSION};
 use super::web_config::Web;
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
 
 pub(crate) fn routes(credentials: Arc<Credentials>) -> Router {
     Router::new()

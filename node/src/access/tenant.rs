@@ -15,8 +15,8 @@ use saturn_query_frontend::Asker;
 use saturn_ring::Grant;
 
 use super::caller::Caller;
+use crate::api::error::ApiError;
 use crate::life::Now;
-use crate::prometheus::answer::ApiError;
 
 const TENANT_HEADER: &str = "x-scope-orgid";
 /// Between the names of several tenants.

@@ -25,7 +25,7 @@ use axum::routing::{delete, get, post};
 
 use super::questions::Reply;
 use super::{Alerting, invitation};
-use crate::prometheus::routes::small;
+use crate::api::small;
 
 /// Largest body of a request with alerts.
 const ALERTS_BYTES_MAX: usize = 16 << 20;

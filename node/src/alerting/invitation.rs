@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Alerting;
 use crate::access::sealed::{seal, unseal};
-use crate::prometheus::answer::ApiError;
+use crate::api::error::ApiError;
 
 /// Where links lead to.
 pub(super) const PAGE: &str = "/-/acknowledge";

@@ -19,7 +19,7 @@ use saturn_ruler::alertmanager::payloads::{
 use saturn_ruler::alertmanager::state::Delivery;
 use saturn_ruler::rules::{ALERTS_PER_REQUEST_MAX, PostedAlert};
 
-use super::networks::Networks;
+use crate::access::networks::Networks;
 
 /// How long a receiver may take if its configuration does not say it.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);

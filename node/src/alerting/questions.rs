@@ -14,10 +14,10 @@ use tokio::sync::mpsc;
 
 use super::Alerting;
 use super::stored::{Dashboard, Event, GroupName, StoredGroup, What, desk_shard, key, read};
+use crate::api::error::ApiError;
 use crate::archiving::{Archiving, Order, Release};
 use crate::ingest::delays::{self, Counts};
 use crate::ingest::owners;
-use crate::prometheus::answer::ApiError;
 use crate::quotas::{COMPARED_EVERY, Offer};
 
 /// Most events of an answer.

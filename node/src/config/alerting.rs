@@ -9,7 +9,7 @@ use super::settings::{
 };
 use super::value::Value;
 use super::{ConfigError, Given, read_file};
-use crate::alerting::networks::Networks;
+use crate::access::networks::Networks;
 
 /// What holds for tenants that have no configuration: alerts can be seen, and nobody is notified.
 const BUILT_IN: &str = "\

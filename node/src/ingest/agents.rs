@@ -17,8 +17,9 @@ use super::owners::rollout::Order;
 use super::store::Store;
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenant;
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 
 const HEARTBEAT_BYTES_MAX: usize = 8 << 10;
 const CONFIG_BYTES_MAX: usize = 64 << 10;

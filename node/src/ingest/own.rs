@@ -1,4 +1,7 @@
-//! Samples that the node makes itself: results of rules, and test samples.
+//! Samples that the node makes itself: results of rules, test samples (`canary.rs`), and who sent and asked how much (`usage.rs`).
+
+pub(crate) mod canary;
+pub(crate) mod usage;
 
 use std::sync::Arc;
 

@@ -18,8 +18,8 @@ use saturn_replication::{LabelSource, Tenant};
 use super::Ingest;
 use super::intake::{Batches, Intake, Series, Written};
 use super::metrics::WriteOutcome;
+use crate::api::error::{ApiError, some_seconds};
 use crate::life::Serving;
-use crate::prometheus::answer::{ApiError, some_seconds};
 use crate::quotas::Bill;
 
 /// A counter gets a sample 0 at its start time while it is younger than this. Writing that again changes nothing.

@@ -8,9 +8,10 @@ use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
 
 use super::Operator;
 use crate::alerting::questions;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 use crate::archiving::Archiving;
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
 
 /// How long samples come back as a whole, if nothing else is asked for.
 const SAMPLES_MS: i64 = 30 * 86_400_000;

@@ -11,8 +11,9 @@ use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
 use saturn_ring::{Grant, Key, Scope, TenantSetting};
 
 use super::{Operator, tenants};
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 
 /// Longest name of a key.
 const NAME_CHARS_MAX: usize = 200;

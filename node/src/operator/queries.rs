@@ -8,9 +8,10 @@ use saturn_query_frontend::QueryEntry;
 
 use super::Operator;
 use crate::access::tenant::Tenants;
-use crate::ingest::usage::usage;
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
+use crate::ingest::own::usage::usage;
 
 /// How much usage is shown if no time is given.
 const USAGE_MS: i64 = 24 * 3_600_000;

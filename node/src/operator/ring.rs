@@ -14,8 +14,9 @@ use super::Operator;
 use crate::access::Right;
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenant;
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 
 /// `POST /api/v1/admin/ring/ACTION`: `drain`, `undrain` and `forget` of `node`, `replace` of `old` by `new`,
 /// `replication` with `factor`, `pause`, `resume`. Answers with the plan that follows.

@@ -4,7 +4,7 @@ use axum::Router;
 use axum::routing::{get, post};
 
 use super::{Operator, archive, keys, queries, ring, status, storage, tenants};
-use crate::prometheus::routes::small;
+use crate::api::small;
 
 /// Pages for load balancers, which exist at the top only.
 pub(crate) fn probes(operator: Operator) -> Router {

@@ -14,10 +14,11 @@ use saturn_storage::Engine;
 use tokio::sync::Mutex;
 
 use super::Operator;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 use crate::life::Life;
 use crate::process::exposition;
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
 
 /// How long a measurement of the disk is good.
 const MEASURED_FOR: Duration = Duration::from_secs(1);

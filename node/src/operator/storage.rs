@@ -10,8 +10,9 @@ use serde_json::json;
 
 use super::Operator;
 use crate::access::tenant::Tenant;
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 
 /// `POST /api/v1/admin/tsdb/delete_series`: deletes the tenant's matching samples on all replicas of all shards.
 pub(crate) async fn delete_series(

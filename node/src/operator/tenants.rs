@@ -8,9 +8,10 @@ use saturn_model::TenantId;
 use saturn_ring::{FOR_EVER, TenantChanges, TenantSetting, UNLIMITED, Unit};
 
 use super::Operator;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 use crate::ingest::settings;
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
 
 /// `GET /api/v1/admin/tenants`: the defaults, and then the tenants with their own values.
 pub(crate) async fn list(State(operator): State<Operator>) -> Result<Response, ApiError> {

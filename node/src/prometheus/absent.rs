@@ -6,8 +6,9 @@ use axum::response::Response;
 use axum::routing::{MethodRouter, get, put};
 use serde_json::{Value, json};
 
-use super::answer::{ApiError, Warnings, success_of};
-use super::params::Params;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 
 fn always(data: fn() -> Value) -> MethodRouter {
     get(async move || success_of(&data(), &Warnings::default()))

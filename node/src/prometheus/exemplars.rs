@@ -9,10 +9,12 @@ use saturn_model::{Exemplar, Labels, Selection, TimestampMs};
 use saturn_promql::{ParseLimits, parse_with_limits};
 
 use super::Queries;
-use super::answer::{ApiError, Warnings, success, write_exemplar, write_labels};
-use super::params::Params;
 use super::query::missing;
+use super::results::{write_exemplar, write_labels};
 use crate::access::tenant::{Tenant, asker};
+use crate::api::answer::{Warnings, success};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 use crate::life::Serving;
 
 /// `GET` and `POST /api/v1/query_exemplars`

@@ -9,11 +9,11 @@ use saturn_model::{Labels, METRIC_NAME, Selection, TimestampMs, is_stale_nan};
 use saturn_replication::Freshness;
 
 use super::Queries;
-use super::answer::ApiError;
-use super::params::Params;
 use crate::access::tenant::{Tenant, asker};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 use crate::life::Serving;
-use crate::prometheus::read_path::describe_missing;
+use crate::read_path::describe_missing;
 
 /// How far back the newest sample may lie (Prometheus's lookback).
 const LOOKBACK_MS: i64 = 300_000;

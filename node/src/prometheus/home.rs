@@ -15,11 +15,12 @@ use saturn_replication::Moment;
 use tokio::sync::mpsc;
 use tracing::{Instrument as _, info_span};
 
-use super::params::Params;
-use super::read_path::parts::{self, Part};
 use super::{Queries, query};
 use crate::access::tenant::Tenants;
-use crate::prometheus::answer::{ApiError, passed_on};
+use crate::api::answer::passed_on;
+use crate::api::error::ApiError;
+use crate::api::params::Params;
+use crate::read_path::parts::{self, Part};
 
 /// Parameters that ask what a query costs: whoever wants to know that must not get the answer to a cheaper one.
 const ABOUT_COSTS: [&str; 3] = ["trace", "stats", "nocache"];

@@ -17,14 +17,14 @@ use saturn_replication::{Completeness, ListBounds, ReadAnswer, ReadError};
 use tracing::{Instrument as _, Span};
 
 use super::Queries;
-use super::answer::{
-    ApiError, Warnings, success_of, success_of_many, success_of_query, write_labels, write_string,
-};
-use super::params::Params;
+use super::results::{success_of_query, write_labels, write_string};
 use super::trace::Trace;
 use crate::access::tenant::Tenants;
+use crate::api::answer::{Warnings, success_of, success_of_many};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 use crate::life::Serving;
-use crate::prometheus::read_path::{describe_missing, nothing_answered};
+use crate::read_path::{describe_missing, nothing_answered};
 
 const TRUNCATED: &str = "results truncated due to limit";
 

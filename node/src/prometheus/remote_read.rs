@@ -20,11 +20,11 @@ use saturn_proto::snappy;
 use saturn_replication::{Freshness, ReadError};
 
 use super::Queries;
-use super::answer::ApiError;
 use crate::access::door::read_body;
 use crate::access::tenant::{Tenant, asker};
+use crate::api::error::ApiError;
 use crate::life::Serving;
-use crate::prometheus::read_path::{describe_missing, describe_unread};
+use crate::read_path::{describe_missing, describe_unread};
 
 /// Largest request, compressed and not: it holds matchers and times only.
 const REQUEST_BYTES_MAX: usize = 1 << 20;

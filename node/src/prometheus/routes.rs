@@ -7,18 +7,14 @@ use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::{get, post};
-use tower_http::CompressionLevel;
-use tower_http::compression::CompressionLayer;
 
-use super::answer::ApiError;
 use super::lists::{cardinality, metadata, search};
 use super::{Queries, exemplars, federate, home, query, remote_read};
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenants;
+use crate::api::error::ApiError;
+use crate::api::small;
 use crate::quotas::{Bill, Good, Quotas};
-
-/// Largest form body of a request.
-const FORM_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn routes(queries: Queries) -> Router {
     let reading = Router::new()
@@ -69,10 +65,4 @@ async fn count(
         quotas.charge(&bill, 1);
     }
     Ok(next.run(request).await)
-}
-
-/// Routes whose requests are forms, and whose answers are compressed if the client wants that.
-pub(crate) fn small<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Router<S> {
-    let compression = CompressionLayer::new().gzip(true).zstd(true).quality(CompressionLevel::Fastest);
-    routes.layer(DefaultBodyLimit::max(FORM_BYTES_MAX)).layer(compression)
 }

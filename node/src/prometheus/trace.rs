@@ -8,8 +8,8 @@ use saturn_proto::peer;
 use serde_json::{Value, json};
 use tracing::Span;
 
-use super::params::Params;
-use crate::prometheus::answer::ApiError;
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 
 /// A query that is traced because its parameters say so.
 pub(super) struct Trace {

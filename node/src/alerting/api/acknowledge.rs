@@ -12,8 +12,8 @@ use super::history::until;
 use super::refused;
 use crate::alerting::Alerting;
 use crate::alerting::questions::{Care, Chosen, Request};
-use crate::prometheus::answer::ApiError;
-use crate::prometheus::params::Params;
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 
 const PAGE: &str = include_str!("acknowledge.html");
 /// The page has no scripts, and shows itself to no other site.

@@ -17,8 +17,8 @@ use crate::access::tenant::Tenant;
 use crate::alerting::Alerting;
 use crate::alerting::questions::{Reply, Request};
 use crate::alerting::stored::Document;
-use crate::prometheus::answer::ApiError;
-use crate::prometheus::params::Params;
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 
 /// A desk's answer as Alertmanager would send it.
 fn respond(reply: Reply) -> Response {

@@ -18,8 +18,9 @@ use crate::access::tenant::Tenant;
 use crate::alerting::Alerting;
 use crate::alerting::questions::{OfDashboards, Reply, Request};
 use crate::alerting::stored::{Dashboard, Document, pack, unpack};
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 
 /// Longest uid, as in Grafana.
 const UID_BYTES_MAX: usize = 40;

@@ -17,8 +17,9 @@ use crate::access::tenant::Tenant;
 use crate::alerting::Alerting;
 use crate::alerting::questions::{Ask, Care, Chosen, EVENTS_MAX, Request};
 use crate::alerting::stored::{Document, Event, What};
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 
 /// How far back the history goes if the request does not say it.
 const SHOWN_MS: i64 = 86_400_000;

@@ -20,9 +20,10 @@ use crate::access::tenant::Tenant;
 use crate::alerting::questions::{Ask, GroupReport, Reply, Request};
 use crate::alerting::stored::{GroupName, StoredGroup};
 use crate::alerting::{Alerting, INTERVAL_MS};
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 use crate::ingest::delays::{Counts, late_percent};
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
 
 /// So many of 100 requests may be late before users are told.
 const LATE_PERCENT_MAX: f64 = 1.0;

@@ -14,9 +14,10 @@ use serde_json::json;
 use crate::access::tenant::Tenant;
 use crate::alerting::query::query;
 use crate::alerting::{Alerting, INTERVAL_MS};
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 use crate::life::Serving;
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
 
 /// How far back it goes if the request does not say it.
 const SHOWN_MS: i64 = 3_600_000;

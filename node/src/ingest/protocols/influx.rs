@@ -6,9 +6,9 @@ use axum::response::{IntoResponse, Response};
 use saturn_proto::senders::Format;
 use serde_json::json;
 
+use crate::api::params::Params;
 use crate::ingest::push::Push;
 use crate::ingest::store::Refused;
-use crate::prometheus::params::Params;
 
 /// Telegraf and others ask for it.
 const VERSION: [(&str, &str); 1] = [("x-influxdb-version", "1.8.0")];

@@ -15,11 +15,12 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::access::tenant::{Tenant, asker};
-use crate::ingest::usage::read_metrics;
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
+use crate::ingest::own::usage::read_metrics;
 use crate::life::Serving;
 use crate::prometheus::Queries;
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
 use crate::prometheus::query::missing;
 
 /// Entries of each list if `limit` is not given, and the most that may be asked for (Prometheus's numbers).

@@ -9,10 +9,11 @@ use saturn_replication::ListBounds;
 use serde::Serialize;
 
 use crate::access::tenant::{Tenant, asker};
+use crate::api::answer::{Warnings, success_of};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 use crate::life::Serving;
 use crate::prometheus::Queries;
-use crate::prometheus::answer::{ApiError, Warnings, success_of};
-use crate::prometheus::params::Params;
 use crate::prometheus::query::missing;
 
 /// What one sender said.

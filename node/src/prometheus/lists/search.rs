@@ -12,10 +12,10 @@ use saturn_replication::{ListBounds, ReadAnswer};
 use serde_json::{Map, Value, json};
 
 use crate::access::tenant::Tenants;
+use crate::api::error::ApiError;
+use crate::api::params::Params;
 use crate::life::Serving;
 use crate::prometheus::Queries;
-use crate::prometheus::answer::ApiError;
-use crate::prometheus::params::Params;
 use crate::prometheus::query::{Unselected, missing, selections};
 
 /// Results, and results in a line, if nobody asks for another number.

@@ -9,7 +9,7 @@ use axum::http::header::CONTENT_TYPE;
 use saturn_model::{Matcher, TimestampMs};
 use saturn_promql::{parse_duration, parse_selector};
 
-use super::answer::ApiError;
+use super::error::ApiError;
 
 /// All parameters in the order in which they came.
 pub(crate) struct Params(Vec<(String, String)>);

@@ -5,8 +5,7 @@
 //! where the samples are: on this node as far as it has the shards, and otherwise on nodes that have them (`parts.rs`). The other
 //! replicas only say which series they have other samples of.
 
-pub(super) mod parts;
-pub(crate) mod reads;
+pub(crate) mod parts;
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
@@ -22,8 +21,8 @@ use saturn_query_frontend::{FetchError, Fetched, SeriesSource, Within};
 use saturn_replication::{Completeness, Differing, Freshness, Moment, Others, ReadError, SelectRequest};
 use tracing::Instrument as _;
 
+use crate::quotas::reads::Reads;
 use parts::Part;
-use reads::Reads;
 
 /// How many shards an incomplete answer names per reason.
 const SHARDS_NAMED_MAX: usize = 8;
@@ -124,7 +123,7 @@ impl SeriesSource for QuorumSource {
 impl QuorumSource {
     /// Aggregates the series of shards that this node has. `None`: they must be read in the normal way, which also reports what is
     /// wrong.
-    pub(super) async fn aggregate_here(
+    pub(crate) async fn aggregate_here(
         &self,
         part: &Part,
         Within { budget, moment, age_max }: Within<'_, Moment>,

@@ -19,16 +19,16 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// An aggregation of the selected series in some shards.
 #[derive(Serialize, Deserialize)]
-pub(in crate::prometheus) struct Part {
-    pub(in crate::prometheus) selection: Selection,
+pub(crate) struct Part {
+    pub(crate) selection: Selection,
     /// Those of the selection.
-    pub(in crate::prometheus) windows: Option<Windows>,
-    pub(in crate::prometheus) aggregate: SelectorAggregate,
-    pub(in crate::prometheus) shards: BTreeSet<ShardId>,
-    pub(in crate::prometheus) series_max: usize,
+    pub(crate) windows: Option<Windows>,
+    pub(crate) aggregate: SelectorAggregate,
+    pub(crate) shards: BTreeSet<ShardId>,
+    pub(crate) series_max: usize,
     /// Version of the member list by which the shards were chosen.
-    pub(in crate::prometheus) members: u64,
-    pub(in crate::prometheus) age_max: Duration,
+    pub(crate) members: u64,
+    pub(crate) age_max: Duration,
 }
 
 /// What came of it.
@@ -40,7 +40,7 @@ struct Found {
 }
 
 /// Has another node compute a part. `None`: the shards must be read in the normal way.
-pub(in crate::prometheus) async fn ask(
+pub(crate) async fn ask(
     cluster: &Cluster,
     node: &NodeId,
     part: &Part,
@@ -61,7 +61,7 @@ pub(in crate::prometheus) async fn ask(
 }
 
 /// The answer for whoever asked for a part.
-pub(in crate::prometheus) fn answer(moment: &Moment, groups: &PartialGroups) -> Option<PeerAnswer> {
+pub(crate) fn answer(moment: &Moment, groups: &PartialGroups) -> Option<PeerAnswer> {
     let found = Found { nodes: moment.read(), groups: groups.to_bytes() };
     let bytes = Bytes::from(postcard::to_allocvec(&found).ok()?);
     let pieces = (0..bytes.len()).step_by(PIECE_BYTES);

@@ -16,9 +16,9 @@ use saturn_proto::report::UsageReport;
 use saturn_query_frontend::{Asker, Detail, EarlierAnswers, QueryRequest, QueryTime};
 use saturn_ring::{RETENTION, TenantSetting, Tenants};
 
-use super::{Ingest, own};
+use crate::api::error::ApiError;
+use crate::ingest::{Ingest, own};
 use crate::life::Serving;
-use crate::prometheus::answer::ApiError;
 
 /// The tenant whose series these are.
 pub(crate) const USAGE_TENANT: &str = "saturn-usage";

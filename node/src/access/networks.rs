@@ -48,7 +48,7 @@ impl Networks {
     }
 
     /// The addresses of a host to which a notification may go.
-    pub(super) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+    pub(crate) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
         let host = host.trim_matches(['[', ']']);
         let found = tokio::net::lookup_host((host, port)).await;
         let found: Vec<SocketAddr> =
@@ -66,7 +66,7 @@ impl Networks {
     }
 
     /// Refuses an address that is written out. Names are resolved, and checked, when a connection is made.
-    pub(super) fn check(&self, url: &str) -> Result<(), String> {
+    pub(crate) fn check(&self, url: &str) -> Result<(), String> {
         let url = Url::parse(url).map_err(|error| format!("invalid address of a receiver: {error}"))?;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         match host.parse::<IpAddr>() {

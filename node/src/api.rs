@@ -1,0 +1,19 @@
+//! What all endpoints share, whoever their audience is: `params.rs` in, `answer.rs` or `error.rs` out.
+
+pub(crate) mod answer;
+pub(crate) mod error;
+pub(crate) mod params;
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use tower_http::CompressionLevel;
+use tower_http::compression::CompressionLayer;
+
+/// Largest form body of a request.
+pub(crate) const FORM_BYTES_MAX: usize = 1 << 20;
+
+/// Routes whose requests are forms, and whose answers are compressed if the client wants that.
+pub(crate) fn small<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Router<S> {
+    let compression = CompressionLayer::new().gzip(true).zstd(true).quality(CompressionLevel::Fastest);
+    routes.layer(DefaultBodyLimit::max(FORM_BYTES_MAX)).layer(compression)
+}

@@ -1,0 +1,183 @@
+//! Errors as Prometheus answers them. Here they get their HTTP status and `errorType`.
+
+use std::hash::{BuildHasher as _, RandomState};
+
+use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use saturn_cluster::Refusal;
+use saturn_model::{OutOfMemory, OverBudget};
+use saturn_query_frontend::QueryError;
+use saturn_replication::ReadError;
+
+use super::answer::{Warnings, json_response};
+
+/// The longest that a client should wait if this node has too much to do, in seconds.
+const WAIT_SECONDS_MAX: u64 = 4;
+
+/// An error in Prometheus's terms.
+#[derive(Clone, Debug)]
+pub(crate) struct ApiError {
+    status: StatusCode,
+    error_type: &'static str,
+    text: String,
+    /// When to come back, if that is known.
+    wait_seconds: Option<u64>,
+}
+
+/// When to come back to a node that has too much to do, in seconds. Clients that were refused together must not come back
+/// together.
+pub(crate) fn some_seconds() -> u64 {
+    // Random keys, and no call into the system for each.
+    1 + RandomState::new().hash_one(()) % WAIT_SECONDS_MAX
+}
+
+impl ApiError {
+    fn new(status: StatusCode, error_type: &'static str, text: impl Into<String>) -> Self {
+        Self { status, error_type, text: text.into(), wait_seconds: None }
+    }
+
+    /// The request is wrong: 400.
+    pub(crate) fn bad_data(text: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "bad_data", text)
+    }
+
+    /// A parameter is wrong: 400.
+    pub(crate) fn parameter(name: &str, reason: &str) -> Self {
+        Self::bad_data(format!("invalid parameter {name:?}: {reason}"))
+    }
+
+    /// The request is over a limit of size: 413.
+    pub(crate) fn too_large(text: impl Into<String>) -> Self {
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "bad_data", text)
+    }
+
+    /// There is no such thing: 404.
+    pub(crate) fn not_found(text: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "not_found", text)
+    }
+
+    /// The change would do harm and was not forced: 409.
+    pub(crate) fn conflict(text: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, "conflict", text)
+    }
+
+    /// The caller has not proved that it may do this: 401.
+    pub(crate) fn unauthorized(text: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
+    }
+
+    pub(crate) fn is_unauthorized(&self) -> bool {
+        self.status == StatusCode::UNAUTHORIZED
+    }
+
+    /// The caller is known, and may not do this: 403.
+    pub(crate) fn forbidden(text: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "forbidden", text)
+    }
+
+    /// The caller tries too often: 429.
+    pub(crate) fn too_many(text: impl Into<String>) -> Self {
+        Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", text)
+    }
+
+    /// The same, and when to come back.
+    pub(crate) fn too_many_for(text: impl Into<String>, wait_seconds: u64) -> Self {
+        Self { wait_seconds: Some(wait_seconds), ..Self::too_many(text) }
+    }
+
+    /// Not now: 503.
+    pub(crate) fn unavailable(text: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text)
+    }
+
+    /// The admin endpoints are off: 500, and the text that Prometheus has for it.
+    pub(crate) fn admin_disabled() -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "unavailable", "admin APIs disabled")
+    }
+
+    /// A defect: 500.
+    pub(crate) fn internal(text: impl Into<String>) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", text)
+    }
+
+    /// Whether what was asked for does not exist.
+    pub(crate) fn is_not_found(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND
+    }
+
+    /// Whether another node could have an answer.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.error_type == "unavailable"
+    }
+
+    /// The message without its envelope, for clients that expect plain text.
+    pub(crate) fn into_plain(self) -> (StatusCode, String) {
+        (self.status, self.text)
+    }
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Invalid(text) => Self::bad_data(text),
+            Refusal::NotFound(text) => Self::not_found(text),
+            Refusal::Harmful(text) => Self::conflict(text),
+            Refusal::Unavailable(text) => Self::unavailable(text),
+        }
+    }
+}
+
+impl From<QueryError> for ApiError {
+    fn from(error: QueryError) -> Self {
+        let text = error.to_string();
+        match error {
+            QueryError::Invalid { .. } | QueryError::InvalidRange(_) => Self::bad_data(text),
+            QueryError::Execution(_) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "execution", text),
+            QueryError::Timeout { .. } => Self::new(StatusCode::SERVICE_UNAVAILABLE, "timeout", text),
+            QueryError::Overloaded { .. } | QueryError::OutOfMemory(_) | QueryError::Unavailable(_) => {
+                Self::unavailable(text)
+            }
+            QueryError::Internal(_) => Self::internal(text),
+        }
+    }
+}
+
+impl From<OutOfMemory> for ApiError {
+    fn from(error: OutOfMemory) -> Self {
+        Self::unavailable(error.to_string())
+    }
+}
+
+impl From<ReadError> for ApiError {
+    fn from(error: ReadError) -> Self {
+        let text = error.to_string();
+        match error {
+            ReadError::TooManySeries { .. }
+            | ReadError::OverBudget(OverBudget::Samples { .. } | OverBudget::Bytes { .. }) => {
+                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "execution", text)
+            }
+            ReadError::OverBudget(OverBudget::Memory(_)) => Self::unavailable(text),
+            ReadError::Internal(_) => Self::internal(text),
+        }
+    }
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let body = serde_json::json!({
+            "status": "error",
+            "errorType": self.error_type,
+            "error": self.text,
+        });
+        let mut response = json_response(self.status, &Warnings::default(), body.to_string().into());
+        let is_overload = self.status == StatusCode::SERVICE_UNAVAILABLE;
+        let wait_seconds = self.wait_seconds.or_else(|| is_overload.then(some_seconds));
+        let headers = response.headers_mut();
+        headers.extend(wait_seconds.map(|seconds| (RETRY_AFTER, HeaderValue::from(seconds))));
+        if self.status == StatusCode::UNAUTHORIZED {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(r#"Basic realm="Saturn""#));
+        }
+        response
+    }
+}
