@@ -8,7 +8,6 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
 use reqwest::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
-    RETRY_AFTER,
 };
 use reqwest::{Certificate, Method, StatusCode};
 use saturn_proto::{operator, snappy};
@@ -44,6 +43,13 @@ pub(crate) fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), Stri
     parsed.ok_or_else(|| "expected `Name: value`".to_owned())
 }
 
+/// A label on the command line.
+pub(crate) fn parse_label(text: &str) -> Result<(String, String), String> {
+    let (name, value) =
+        text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
 /// How `saturnctl` shows who it is, and whom it believes.
 #[derive(Default)]
 pub(crate) struct Login {
@@ -64,7 +70,10 @@ pub(crate) struct Login {
 /// A node.
 pub(crate) struct Api {
     http: reqwest::Client,
+    /// Without a password: errors show it.
     address: String,
+    /// The same as it was given.
+    base: String,
     /// What shows that the operator may change the cluster.
     authorization: String,
     /// Whether to show it with every request.
@@ -103,6 +112,10 @@ pub(crate) struct Refused {
 }
 
 impl Refused {
+    pub(crate) fn is_not_found(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND
+    }
+
     /// Whether the request would do harm and was not forced.
     pub(crate) fn is_harmful(&self) -> bool {
         self.status == StatusCode::CONFLICT
@@ -133,25 +146,35 @@ impl Api {
             .build()?;
         let with_scheme =
             if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
-        let address = with_scheme.trim_end_matches('/').to_owned();
+        let base = with_scheme.trim_end_matches('/').to_owned();
+        let address = without_password(&base);
         let tenant = login.tenant.clone();
-        Ok(Self { http, address, authorization, is_operator: false, tenant, is_own: true })
+        Ok(Self { http, address, base, authorization, is_operator: false, tenant, is_own: true })
     }
 
     /// A server of another system.
-    pub(crate) fn foreign(address: &str) -> anyhow::Result<Self> {
-        Ok(Self { is_own: false, ..Self::new(address, &Login::default())? })
+    pub(crate) fn foreign(address: &str, headers: &[(HeaderName, HeaderValue)]) -> anyhow::Result<Self> {
+        let login = Login { headers: headers.iter().cloned().collect(), ..Login::default() };
+        Ok(Self { is_own: false, ..Self::new(address, &login)? })
     }
 
     /// The same for an operator, who can see what suspended tenants have.
     pub(crate) fn as_operator(&self) -> Self {
-        Self { is_operator: true, ..self.to(self.address.clone()) }
+        Self { is_operator: true, ..self.to(self.base.clone()) }
     }
 
-    fn to(&self, address: String) -> Self {
+    fn to(&self, base: String) -> Self {
         let (http, authorization, tenant) =
             (self.http.clone(), self.authorization.clone(), self.tenant.clone());
-        Self { http, address, authorization, is_operator: self.is_operator, tenant, is_own: self.is_own }
+        Self {
+            http,
+            address: without_password(&base),
+            base,
+            authorization,
+            is_operator: self.is_operator,
+            tenant,
+            is_own: self.is_own,
+        }
     }
 
     /// The same for another node, at `HOST:PORT`.
@@ -162,6 +185,15 @@ impl Api {
 
     pub(crate) fn address(&self) -> &str {
         &self.address
+    }
+
+    /// The tenant that requests are for if a command names none.
+    pub(crate) async fn usual_tenant(&self) -> anyhow::Result<String> {
+        if let Some(tenant) = &self.tenant {
+            return Ok(tenant.clone());
+        }
+        let caller: Value = self.report("/-/whoami").await?;
+        Ok(caller["defaultTenant"].as_str().context("the node is not ready")?.to_owned())
     }
 
     /// Asks about a tenant's data. The parameters go into the body: selectors may be longer than a URL.
@@ -210,13 +242,13 @@ impl Api {
         }
     }
 
-    /// Sends a message of Prometheus's remote protocols. Gives the answer, whatever its status, and how long to wait if it says so.
+    /// Sends a message of Prometheus's remote protocols. Gives the answer, whatever its status.
     pub(crate) async fn message(
         &self,
         path: &str,
         tenant: Option<&str>,
         message: &[u8],
-    ) -> anyhow::Result<(StatusCode, Option<Duration>, Vec<u8>)> {
+    ) -> anyhow::Result<(StatusCode, HeaderMap, Vec<u8>)> {
         let request = self
             .http
             .post(self.url(path))
@@ -226,12 +258,10 @@ impl Api {
             .header("x-prometheus-remote-read-version", "0.1.0")
             .body(snappy::compress(message));
         let reply = self.of_tenant(request, tenant).send().await.map_err(|e| self.unreachable(e))?;
-        let retry_after =
-            reply.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-        let status = reply.status();
+        let (status, headers) = (reply.status(), reply.headers().clone());
         let body =
             reply.bytes().await.with_context(|| format!("the answer of {} broke off", self.address))?;
-        Ok((status, retry_after.map(Duration::from_secs), body.to_vec()))
+        Ok((status, headers, body.to_vec()))
     }
 
     /// Gets a report.
@@ -279,7 +309,7 @@ impl Api {
     }
 
     fn url(&self, path: &str) -> String {
-        format!("{}{path}", self.address)
+        format!("{}{path}", self.base)
     }
 
     fn parsed<T: DeserializeOwned>(&self, envelope: Envelope) -> anyhow::Result<T> {
@@ -317,6 +347,13 @@ impl Api {
             return Err(Refused { status, text: explained(status, envelope.error) }.into());
         }
         Ok(Envelope { is_incomplete, ..envelope })
+    }
+}
+
+fn without_password(address: &str) -> String {
+    match address.split_once("://").zip(address.rsplit_once('@')) {
+        Some(((scheme, _), (_, host))) => format!("{scheme}://{host}"),
+        None => address.to_owned(),
     }
 }
 

@@ -243,7 +243,7 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Archive(command) => archive::run(&api, &command, cli.output).await,
         Command::Export(command) => transfer::export(&api, &command).await,
         Command::Import(command) => transfer::import(&api, &command, cli.output).await,
-        Command::Promql(command) => promql::run(&command, cli.output).await,
+        Command::Promql(command) => promql::run(&api, &command, cli.output).await,
     }
 }
 

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use reqwest::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::api::{Api, Login, Tenant};
+use crate::api::{Api, Tenant, parse_header};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::time::{self, DefaultRange, Range};
@@ -32,7 +33,7 @@ pub(crate) enum PromqlCommand {
     /// Compare the answers of two servers to the queries of a file, by default over 10 minutes until 2 minutes ago.
     #[command(after_help = "\
 Example:
-  saturnctl promql diff --reference http://prometheus:9090 --test http://saturn:9090 \\
+  saturnctl promql diff --reference http://prometheus:9090 \\
       --queries queries.json --ignore-label replica --last 1h")]
     Diff(Diff),
     /// Run test scripts in the language of Prometheus's promqltest. Needs no server.
@@ -49,9 +50,12 @@ pub(crate) struct Diff {
     /// HTTP address of the server whose answers count as right.
     #[arg(long, value_name = "URL")]
     reference: String,
-    /// HTTP address of the server to test.
+    /// Header for that server, such as 'X-Scope-OrgID: payments'. Repeat it for further headers.
+    #[arg(long, value_name = "HEADER", value_parser = parse_header)]
+    reference_header: Vec<(HeaderName, HeaderValue)>,
+    /// HTTP address of the server to test; without it, the node at --address, with your credentials.
     #[arg(long, value_name = "URL")]
-    test: String,
+    test: Option<String>,
     /// JSON file with a list of queries: [{"expr": "up"}, {"expr": "sum(", "fail": true}].
     #[arg(long, value_name = "FILE")]
     queries: PathBuf,
@@ -81,24 +85,30 @@ struct Verdict {
     expr: String,
     /// `None`: they agree.
     difference: Option<String>,
+    /// Neither answer has a series, which proves little.
+    empty: bool,
 }
 
-pub(crate) async fn run(command: &PromqlCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &Api, command: &PromqlCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
-        PromqlCommand::Diff(args) => diff(args, output).await,
+        PromqlCommand::Diff(args) => diff(api, args, output).await,
         PromqlCommand::Test(args) => test::run(args, output),
         PromqlCommand::Expand(args) => expand::run(args, output),
     }
 }
 
-async fn diff(args: &Diff, output: Output) -> anyhow::Result<Exit> {
+async fn diff(api: &Api, args: &Diff, output: Output) -> anyhow::Result<Exit> {
     let text = std::fs::read_to_string(&args.queries)
         .with_context(|| format!("cannot read {}", args.queries.display()))?;
     let queries: Vec<Query> = serde_json::from_str(&text)
         .with_context(|| format!("{} is not a JSON list of queries", args.queries.display()))?;
-    let login = Login::default();
-    let (reference, test) = (Api::new(&args.reference, &login)?, Api::new(&args.test, &login)?);
+    let reference = Api::foreign(&args.reference, &args.reference_header)?;
+    let other = args.test.as_ref().map(|address| Api::foreign(address, &[])).transpose()?;
+    let test = other.as_ref().unwrap_or(api);
     let (start, end) = args.range.bounds_ms(&DEFAULT_RANGE)?;
+    // VictoriaMetrics and Mimir move the times of an answer to multiples of the step.
+    let past_step = if args.range.is_relative() { start.rem_euclid(time::millis(args.step)) } else { 0 };
+    let (start, end) = (start - past_step, end - past_step);
     let mut verdicts = Vec::new();
     for query in queries {
         let form = [
@@ -109,6 +119,9 @@ async fn diff(args: &Diff, output: Output) -> anyhow::Result<Exit> {
         ];
         let wanted = reference.query("/api/v1/query_range", None, &form).await;
         let got = test.query("/api/v1/query_range", args.tenant.name(), &form).await;
+        let empty = [&wanted, &got]
+            .iter()
+            .all(|answer| answer.as_ref().is_ok_and(|answer| answer.data["result"][0].is_null()));
         let difference = match (wanted, got) {
             (Ok(_), Ok(_)) if query.fail => Some("both servers answer, but the query should fail".to_owned()),
             (Ok(wanted), Ok(got)) => {
@@ -119,7 +132,7 @@ async fn diff(args: &Diff, output: Output) -> anyhow::Result<Exit> {
             (Err(e), Ok(_)) => Some(format!("the query fails only on the reference: {e:#}")),
             (Ok(_), Err(e)) => Some(format!("the query fails only on the tested server: {e:#}")),
         };
-        verdicts.push(Verdict { expr: query.expr, difference });
+        verdicts.push(Verdict { expr: query.expr, difference, empty });
     }
     output.print(&verdicts, |verdicts| describe(verdicts))?;
     let agree = verdicts.iter().all(|verdict| verdict.difference.is_none());
@@ -131,7 +144,9 @@ fn describe(verdicts: &[Verdict]) -> String {
     let lines: Vec<String> =
         differing.map(|(expr, difference)| format!("DIFFERS  {expr}\n         {difference}\n")).collect();
     let agreeing = verdicts.len() - lines.len();
-    format!("{}{agreeing} of {} queries agree.\n", lines.concat(), verdicts.len())
+    let empty = verdicts.iter().filter(|verdict| verdict.empty);
+    let empty: String = empty.map(|verdict| format!("EMPTY    {}\n", verdict.expr)).collect();
+    format!("{empty}{}{agreeing} of {} queries agree.\n", lines.concat(), verdicts.len())
 }
 
 /// A series of a matrix: its labels and its samples, floats before histograms.

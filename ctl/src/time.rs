@@ -103,6 +103,11 @@ impl DefaultRange {
 }
 
 impl Range {
+    /// Whether the user has named neither end.
+    pub(crate) fn is_relative(&self) -> bool {
+        self.start.is_none() && self.end.is_none()
+    }
+
     /// First and last moment in Unix milliseconds.
     pub(crate) fn bounds_ms(&self, default: &DefaultRange) -> Result<(i64, i64), WrongUsage> {
         let now = now_ms();
@@ -129,7 +134,7 @@ pub(crate) fn now_ms() -> i64 {
     millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
-fn millis(duration: Duration) -> i64 {
+pub(crate) fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 

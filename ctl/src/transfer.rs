@@ -13,14 +13,15 @@ mod writer;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use clap::{Args, Subcommand};
+use reqwest::header::{HeaderName, HeaderValue};
 use saturn_model::Matcher;
 use saturn_promql::{parse_duration, parse_selector};
 use saturn_proto::prometheus::remote_read::TimeSeries;
 use saturn_proto::report::TenantReport;
 
-use crate::api::{Api, Tenant};
+use crate::api::{Api, Tenant, parse_header, parse_label};
 use crate::terminal::exit::{Exit, WrongUsage};
 use crate::terminal::output::{Output, tell};
 use crate::terminal::progress::Progress;
@@ -72,7 +73,7 @@ pub(crate) enum ImportCommand {
     #[command(after_help = "\
 Examples:
   saturnctl import prometheus http://old:9090 --last 1y --tenant payments
-  saturnctl import prometheus http://name:password@mimir:8080/prometheus --match '{job=\"node\"}'
+  saturnctl import prometheus http://name:password@mimir:8080/prometheus --source-header 'X-Scope-OrgID: payments'
 
 Any server that answers remote-read will do, at URL/api/v1/read.")]
     Prometheus(FromServer),
@@ -98,6 +99,9 @@ pub(crate) struct FromServer {
     /// Address of the server, with its path.
     #[arg(value_name = "URL")]
     url: String,
+    /// Header for that server, such as 'X-Scope-OrgID: payments'. Repeat it for further headers.
+    #[arg(long, value_name = "HEADER", value_parser = parse_header)]
+    source_header: Vec<(HeaderName, HeaderValue)>,
     #[command(flatten)]
     what: What,
     #[command(flatten)]
@@ -129,6 +133,9 @@ pub(crate) struct FromBlocks {
 struct Into {
     #[command(flatten)]
     tenant: Tenant,
+    /// Add this label to series that lack it, such as the external label site=eu. Repeat it for further labels.
+    #[arg(long, value_name = "TEXT", value_parser = parse_label)]
+    label: Vec<(String, String)>,
     /// Import samples even if the tenant does not keep them for so long.
     #[arg(long)]
     force: bool,
@@ -232,7 +239,7 @@ pub(crate) async fn import(api: &Api, command: &ImportCommand, output: Output) -
     | ImportCommand::Victoriametrics(FromServer { into, .. })
     | ImportCommand::PrometheusBlocks(FromBlocks { into, .. })
     | ImportCommand::Openmetrics(FromFile { into, .. })) = command;
-    let (kept, mut writer) = (Kept::ask(api, into).await?, Writer::new(api, into.tenant.name()));
+    let (kept, mut writer) = (Kept::ask(api, into).await?, Writer::new(api, into.tenant.name(), &into.label));
     if let ImportCommand::Prometheus(args) | ImportCommand::Victoriametrics(args) = command {
         kept.check(args.what.bounds_ms()?.0)?;
     }
@@ -258,29 +265,31 @@ impl Kept {
         if into.force {
             return Ok(Self::default());
         }
-        let path = "/api/v1/admin/tenants";
-        let report = match into.tenant.name() {
-            Some(tenant) => api.report_to_operator::<TenantReport>(&format!("{path}/{tenant}"), &[]).await,
-            None => api
-                .report_to_operator::<Vec<TenantReport>>(path, &[])
-                .await
-                .and_then(|all| all.into_iter().next().context("there are no settings for all tenants")),
+        let asking = async {
+            let name = match into.tenant.name() {
+                Some(name) => name.to_owned(),
+                None => api.usual_tenant().await?,
+            };
+            let report: TenantReport =
+                api.report_to_operator(&format!("/api/v1/admin/tenants/{name}"), &[]).await?;
+            anyhow::Ok((name, report.settings.into_iter().find(|setting| setting.name == "retention")))
         };
-        let kept = match report {
-            Ok(report) => report.settings.into_iter().find(|setting| setting.name == "retention"),
-            Err(error) => {
-                tell(&format!(
-                    "cannot see how long the tenant's samples are kept ({error:#}): make sure that its retention is longer than the import\n"
-                ));
-                None
-            }
-        };
+        let (name, kept) = asking.await.unwrap_or_else(|error| {
+    tell(&format!(
+                "cannot see how long the tenant's samples are kept ({error:#}): make sure that its retention is longer than the import\n"
+    ));
+    Default::default()
+});
         let Some(kept) = kept.filter(|kept| kept.value != "forever") else { return Ok(Self::default()) };
         let kept_ms = parse_duration(&kept.value).map_err(|error| anyhow::anyhow!("{error}"))?;
-        let name = into.tenant.name().map_or("--all".to_owned(), |tenant| format!("--tenant {tenant}"));
+        // A retention of its own would also cut the half-hours and quarter-days that the tenant has from the values for all.
+        let back = match kept.origin.as_str() {
+            "tenant" => format!("set --tenant {name} retention={}", kept.value),
+            _ => format!("unset --tenant {name} retention"),
+        };
         let advice = format!(
-            "the tenant keeps samples for {}: run `saturnctl tenant set {name} retention=forever` first and set it back after \
-             the import, or lose what is older with --force",
+            "the tenant keeps samples for {}: run `saturnctl tenant set --tenant {name} retention=forever` before the import \
+             and `saturnctl tenant {back}` after it, or lose what is older with --force",
             kept.value
         );
         // Whole days go.
@@ -289,7 +298,7 @@ impl Kept {
 
     fn check(&self, time_ms: i64) -> anyhow::Result<()> {
         if self.from_ms.is_some_and(|from_ms| time_ms < from_ms) {
-            bail!("there are samples of {}, but {}", rfc3339(time_ms), self.advice);
+            bail!("the import goes back to {}, but {}", rfc3339(time_ms), self.advice);
         }
         Ok(())
     }

@@ -1,27 +1,26 @@
 //! `saturnctl alerts`: what an Alertmanager configuration does, before it is in force, which needs no server. `live.rs` is
 //! about the alerts of a running cluster.
 
+mod files;
 pub(crate) mod live;
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use saturn_model::TimestampMs;
 use saturn_ruler::alertmanager::check::{template_errors, timeline, warnings};
-use saturn_ruler::alertmanager::config::Config;
 use saturn_ruler::alertmanager::matchers::LabelSet;
 use saturn_ruler::alertmanager::payloads::Context;
 use saturn_ruler::alertmanager::routing::RouteTree;
 use saturn_ruler::template::NotificationTemplates;
 use serde::Serialize;
 
-use crate::api::Api;
-use crate::read;
+use crate::api::{Api, parse_label};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, complain};
 use crate::time::now_ms;
+use files::Files;
 
 #[derive(Subcommand)]
 pub(crate) enum AlertsCommand {
@@ -35,10 +34,7 @@ pub(crate) enum AlertsCommand {
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
     /// Name the mistakes of a configuration, and what works otherwise than one might think.
-    Check {
-        /// Configuration file of Alertmanager.
-        file: PathBuf,
-    },
+    Check(Files),
     /// Show who is told of an alert with these labels, and when.
     #[command(after_help = "\
 Example:
@@ -50,16 +46,11 @@ Example:
 
 #[derive(Args)]
 pub(crate) struct Route {
-    /// Configuration file of Alertmanager.
-    file: PathBuf,
+    #[command(flatten)]
+    files: Files,
     /// Labels of the alert: NAME=VALUE.
-    #[arg(required = true, value_parser = label)]
+    #[arg(required = true, value_parser = parse_label)]
     labels: Vec<(String, String)>,
-}
-
-fn label(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
 }
 
 /// What there is to say about a configuration.
@@ -79,42 +70,25 @@ struct Routed {
 pub(crate) async fn run(api: &Api, command: &AlertsCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         AlertsCommand::Live(command) => live::run(api, command, output).await,
-        AlertsCommand::Config(ConfigCommand::Check { file }) => check(file, output),
+        AlertsCommand::Config(ConfigCommand::Check(files)) => check(files, output),
         AlertsCommand::Config(ConfigCommand::Route(args)) => route(args, output),
         AlertsCommand::Config(ConfigCommand::Live(command)) => live::configure(api, command, output).await,
     }
 }
 
-fn load(path: &Path) -> anyhow::Result<Config> {
-    let text = String::from_utf8(read(path)?).with_context(|| format!("{} is no text", path.display()))?;
-    Config::read(&text).with_context(|| format!("{} is invalid", path.display()))
-}
-
-/// The templates that a configuration names, by files beside it.
-fn templates(path: &Path, config: &Config) -> anyhow::Result<NotificationTemplates> {
-    let folder = path.parent().unwrap_or(Path::new(""));
-    let mut texts = Vec::new();
-    for pattern in &config.templates {
-        let pattern = folder.join(pattern).display().to_string();
-        for file in glob::glob(&pattern).with_context(|| format!("templates: {pattern}"))? {
-            let file = file?;
-            texts.push((file.display().to_string(), String::from_utf8_lossy(&read(&file)?).into_owned()));
-        }
-    }
-    let files = texts.iter().map(|(name, text)| (name.as_str(), text.as_str()));
-    NotificationTemplates::new(files).context("a template is invalid")
-}
-
-fn check(path: &Path, output: Output) -> anyhow::Result<Exit> {
-    let config = load(path)?;
-    let templates = templates(path, &config)?;
+fn check(files: &Files, output: Output) -> anyhow::Result<Exit> {
+    let (config, texts) = files.read()?;
+    let templates = texts.template_files.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+    let templates = NotificationTemplates::new(templates).context("a template is invalid")?;
     let context = Context {
         templates: &templates,
         external_url: "http://saturn.example.com",
         acknowledge_url: "",
         now: TimestampMs(now_ms()),
     };
-    let checked = Checked { errors: template_errors(&config, context), warnings: warnings(&config) };
+    let refusals = config.refusals();
+    let errors = if refusals.is_empty() { template_errors(&config, context) } else { refusals };
+    let checked = Checked { errors, warnings: warnings(&config) };
     output.print(&checked, |Checked { errors, warnings }| {
         let line = |kind: &str, text: &String| format!("{kind}: {text}\n");
         let errors = errors.iter().map(|text| line("error", text));
@@ -124,12 +98,12 @@ fn check(path: &Path, output: Output) -> anyhow::Result<Exit> {
     if checked.errors.is_empty() {
         return Ok(Exit::Success);
     }
-    complain(&format!("{} would fail to notify", path.display()));
+    complain(&format!("{} would fail to notify", files.file.display()));
     Ok(Exit::Failure)
 }
 
 fn route(args: &Route, output: Output) -> anyhow::Result<Exit> {
-    let config = Arc::new(load(&args.file)?);
+    let config = Arc::new(args.files.read()?.0);
     let labels: LabelSet = args.labels.iter().cloned().collect();
     let tree = RouteTree::new(&config);
     let receivers = tree.matching(&labels).into_iter().map(|route| route.receiver.clone()).collect();

@@ -55,6 +55,9 @@ pub(crate) struct Lint {
 #[derive(Debug, Serialize)]
 struct Checked {
     file: String,
+    /// What the file says, or else its name.
+    #[serde(skip)]
+    namespace: String,
     #[serde(skip)]
     groups: Vec<Group>,
     rules: usize,
@@ -79,7 +82,9 @@ fn load(path: &Path) -> anyhow::Result<Checked> {
         Ok(file) => (file, Vec::new()),
         Err(mistakes) => (Default::default(), mistakes),
     };
+    let stem = || path.file_stem().unwrap_or(path.as_os_str()).to_string_lossy().into_owned();
     Ok(Checked {
+        namespace: file.namespace.unwrap_or_else(stem),
         file: path.display().to_string(),
         rules: file.groups.iter().map(|group| group.rules.len()).sum(),
         groups: file.groups,
@@ -107,7 +112,7 @@ fn complain_of(files: &[Checked]) -> Exit {
 
 /// Mistakes as `FILE:LINE:COLUMN: text`, which editors and CI understand.
 fn describe(checked: &Checked) -> String {
-    let Checked { file, groups, rules, mistakes, ignored_from_line } = checked;
+    let Checked { file, groups, rules, mistakes, ignored_from_line, .. } = checked;
     if !mistakes.is_empty() {
         return mistakes.iter().map(|mistake| format!("{file}:{}: {}\n", mistake.at, mistake.text)).collect();
     }
@@ -115,7 +120,13 @@ fn describe(checked: &Checked) -> String {
         format!("{file}:{line}: warning: a second YAML document begins here, which has no effect\n")
     });
     let summary = format!("{file}: {} in {}\n", counted(rules, "rule"), counted(groups.len(), "group"));
-    ignored.unwrap_or_default() + &summary
+    let federated = groups.iter().filter(|group| !group.source_tenants.is_empty()).map(|group| {
+        format!(
+            "{file}: warning: group {:?} has source_tenants, but rules read only their own tenant\n",
+            group.name
+        )
+    });
+    ignored.into_iter().chain(federated).chain([summary]).collect()
 }
 
 fn lint(args: &Lint, output: Output) -> anyhow::Result<Exit> {

@@ -98,7 +98,7 @@ fn find(folder: &Path) -> anyhow::Result<Vec<Block>> {
     }
     ensure!(
         !blocks.is_empty(),
-        "there are no blocks in {}: name the data directory of a Prometheus, a snapshot, or one block",
+        "there are no blocks in {}: name the data directory of a Prometheus, a snapshot, the folder of a tenant in a bucket, or one block",
         folder.display()
     );
     blocks.sort_by_key(|block| block.min_time);

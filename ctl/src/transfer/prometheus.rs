@@ -15,7 +15,7 @@ use crate::terminal::progress::Progress;
 const ANSWER_BYTES_MAX: usize = 4 << 30;
 
 pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow::Result<()> {
-    let server = Api::foreign(&args.url)?;
+    let server = Api::foreign(&args.url, &args.source_header)?;
     let (matchers, mut pieces) = (args.what.matchers()?, Pieces::new(args.what.bounds_ms()?));
     let mut progress = Progress::start();
     while let Some(series) = read_piece(&server, None, &matchers, &mut pieces).await? {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use saturn_proto::prometheus::remote_read::{Label, PbSample, TimeSeries};
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::writer::Writer;
 use super::{FromServer, Pieces};
@@ -16,12 +15,11 @@ use crate::time::unix_seconds;
 #[derive(Deserialize)]
 struct Line {
     metric: BTreeMap<String, String>,
-    values: Vec<Value>,
     timestamps: Vec<i64>,
 }
 
 pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow::Result<()> {
-    let server = Api::foreign(&args.url)?;
+    let server = Api::foreign(&args.url, &args.source_header)?;
     let mut pieces = Pieces::new(args.what.bounds_ms()?);
     args.what.matchers()?;
     let all = [r#"{__name__!=""}"#.to_owned()];
@@ -34,7 +32,8 @@ pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow
         let text = server.form("/api/v1/export", &form).await?;
         let mut samples = 0;
         for line in text.lines() {
-            let series = parse(line).with_context(|| format!("{} sent an unexpected line", args.url))?;
+            let series = parse(line)
+                .with_context(|| format!("{} sent an unexpected line: {line:.200}", server.address()))?;
             samples += series.samples.len();
             writer.push(series).await?;
         }
@@ -46,18 +45,15 @@ pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow
 }
 
 fn parse(line: &str) -> anyhow::Result<TimeSeries> {
-    let Line { metric, values, timestamps } = serde_json::from_str(line)?;
-    let value = |value: &Value| match value {
-        Value::Number(number) => number.as_f64(),
-        Value::Null => Some(f64::NAN),
-        Value::String(text) => text.parse().ok(),
-        _ => None,
+    // The values are no JSON: some versions write +Inf without quotes.
+    let (before, rest) = line.rsplit_once(r#","values":["#).context("it has no values")?;
+    let (values, after) = rest.split_once(']').context("it is cut")?;
+    let Line { metric, timestamps } = serde_json::from_str(&[before, after].concat())?;
+    let sample = |(text, timestamp): (&str, i64)| {
+        let value = if text == "null" { Ok(f64::NAN) } else { text.trim_matches('"').parse() };
+        Ok(PbSample { value: value.with_context(|| format!("{text} is no value"))?, timestamp })
     };
-    let sample = |(json, timestamp): (&Value, i64)| {
-        let value = value(json).with_context(|| format!("{json} is no value"))?;
-        Ok(PbSample { value, timestamp })
-    };
-    let samples = values.iter().zip(timestamps).map(sample).collect::<anyhow::Result<_>>()?;
+    let samples = values.split(',').zip(timestamps).map(sample).collect::<anyhow::Result<_>>()?;
     let labels = metric.into_iter().map(|(name, value)| Label { name, value }).collect();
     Ok(TimeSeries { labels, samples, histograms: Vec::new() })
 }
@@ -68,13 +64,12 @@ mod tests {
 
     #[test]
     fn lines_are_read() {
-        let line =
-            r#"{"metric":{"__name__":"a","x":"1"},"values":[1,2.5,null,"Infinity"],"timestamps":[1,2,3,4]}"#;
+        let line = r#"{"metric":{"__name__":"a","x":"1"},"values":[1,2.5,null,"Infinity",+Inf,-Inf],"timestamps":[1,2,3,4,5,6]}"#;
         let series = parse(line).expect("a line");
         let pairs: Vec<_> = series.labels.iter().map(|label| (&label.name[..], &label.value[..])).collect();
         assert_eq!(pairs, [("__name__", "a"), ("x", "1")]);
         let values: Vec<String> = series.samples.iter().map(|sample| sample.value.to_string()).collect();
-        assert_eq!(values, ["1", "2.5", "NaN", "inf"]);
+        assert_eq!(values, ["1", "2.5", "NaN", "inf", "inf", "-inf"]);
         assert_eq!(series.samples[3].timestamp, 4);
         assert!(parse(r#"{"metric":{},"values":[true],"timestamps":[1]}"#).is_err());
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use prost::Message as _;
-use saturn_proto::prometheus::remote_read::{QueryResult, TimeSeries};
+use saturn_proto::prometheus::remote_read::{Label, QueryResult, TimeSeries};
+use saturn_proto::prometheus::remote_write2::DROPPED_HEADER;
 use serde::Serialize;
 
 use crate::api::Api;
@@ -25,6 +26,8 @@ const ATTEMPTS_MAX: u32 = 300;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Written {
     pub(super) samples: u64,
+    /// By the ingest settings of the tenant. They do not count as imported.
+    dropped_samples: u64,
     /// Requests of which the node refused something for good.
     refused_requests: u64,
 }
@@ -33,18 +36,26 @@ pub(super) struct Written {
 pub(super) struct Writer<'a> {
     api: &'a Api,
     tenant: Option<&'a str>,
+    /// For series that lack them.
+    labels: &'a [(String, String)],
     waiting: Vec<TimeSeries>,
     weight: usize,
     pub(super) written: Written,
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(api: &'a Api, tenant: Option<&'a str>) -> Self {
-        Self { api, tenant, waiting: Vec::new(), weight: 0, written: Written::default() }
+    pub(super) fn new(api: &'a Api, tenant: Option<&'a str>, labels: &'a [(String, String)]) -> Self {
+        Self { api, tenant, labels, waiting: Vec::new(), weight: 0, written: Written::default() }
     }
 
     /// Takes some samples of a series, ascending in time.
-    pub(super) async fn push(&mut self, series: TimeSeries) -> anyhow::Result<()> {
+    pub(super) async fn push(&mut self, mut series: TimeSeries) -> anyhow::Result<()> {
+        for (name, value) in self.labels {
+            if series.labels.iter().all(|label| label.name != *name) {
+                series.labels.push(Label { name: name.clone(), value: value.clone() });
+                series.labels.sort_by(|a, b| a.name.cmp(&b.name));
+            }
+        }
         let part = || TimeSeries { labels: series.labels.clone(), ..TimeSeries::default() };
         for samples in series.samples.chunks(SAMPLES_MAX) {
             self.add(TimeSeries { samples: samples.to_vec(), ..part() }).await?;
@@ -72,13 +83,15 @@ impl<'a> Writer<'a> {
         // A write request has its series under the same number.
         let message = QueryResult { timeseries }.encode_to_vec();
         for _ in 0..ATTEMPTS_MAX {
-            let (status, wait, body) = self.api.message("/api/v1/write", self.tenant, &message).await?;
+            let (status, headers, body) = self.api.message("/api/v1/write", self.tenant, &message).await?;
+            let number = |name: &str| headers.get(name)?.to_str().ok()?.parse::<u64>().ok();
+            self.written.dropped_samples += number(DROPPED_HEADER).unwrap_or(0);
             if status.is_success() {
                 return Ok(());
             }
             let text = String::from_utf8_lossy(&body);
             if status.as_u16() == 429 || status.is_server_error() {
-                tokio::time::sleep(wait.unwrap_or(PAUSE)).await;
+                tokio::time::sleep(number("retry-after").map_or(PAUSE, Duration::from_secs)).await;
             } else if status.as_u16() == 400 {
                 // The others of the request are stored.
                 if self.written.refused_requests == 0 {
@@ -96,8 +109,16 @@ impl<'a> Writer<'a> {
     /// Sends the rest, and says what was done.
     pub(super) async fn finish(mut self, output: Output) -> anyhow::Result<Exit> {
         self.send().await?;
+        self.written.samples = self.written.samples.saturating_sub(self.written.dropped_samples);
         output
             .print(&self.written, |written| format!("imported {}\n", counted(written.samples, "sample")))?;
+        if self.written.dropped_samples > 0 {
+            complain(&format!(
+                "the node dropped {}, by relabel rules or because another server of their HA pair is elected: \
+                 see `saturnctl tenant ingest`",
+                counted(self.written.dropped_samples, "sample")
+            ));
+        }
         if self.written.refused_requests > 0 {
             tell(&format!(
                 "some samples of {} were refused\n",

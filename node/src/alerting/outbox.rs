@@ -211,7 +211,11 @@ impl Outbox {
 
 fn builder(networks: &Networks) -> ClientBuilder {
     // The address of a redirect would not be checked.
-    Client::builder().redirect(redirect::Policy::none()).no_proxy().dns_resolver(networks.clone())
+    Client::builder()
+        .user_agent(concat!("Saturn/", env!("CARGO_PKG_VERSION")))
+        .redirect(redirect::Policy::none())
+        .no_proxy()
+        .dns_resolver(networks.clone())
 }
 
 fn with_tls(mut builder: ClientBuilder, tls: &Tls) -> Result<ClientBuilder, String> {

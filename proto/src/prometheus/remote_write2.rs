@@ -16,6 +16,8 @@ use super::remote_write::{SeriesContents, walk_sample};
 use crate::WireError;
 use crate::fields::{Field, Fields};
 
+/// In an answer of Saturn: samples that relabel rules dropped, or that came from the standby of an HA pair.
+pub const DROPPED_HEADER: &str = "x-saturn-samples-dropped";
 /// In an answer, what was written: samples, histograms, exemplars.
 pub const WRITTEN_HEADERS: [&str; 3] = [
     "x-prometheus-remote-write-samples-written",

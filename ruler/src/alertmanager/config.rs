@@ -117,7 +117,8 @@ impl Config {
         Ok(Self { global, route, inhibit_rules, receivers, intervals, templates, files, warnings, shown })
     }
 
-    /// What this configuration asks for and Saturn does not do: receivers of other kinds, and files.
+    /// What this configuration asks for and Saturn does not do: receivers of other kinds, and files. The key `templates` has no effect:
+    /// all templates that come with the configuration count.
     pub fn refusals(&self) -> Vec<String> {
         let mut refusals = Vec::new();
         for receiver in &self.receivers {
@@ -136,11 +137,6 @@ impl Config {
             refusals.push(format!(
                 "line {line}: {key} names a file: write the value itself into the configuration"
             ));
-        }
-        if !self.templates.is_empty() {
-            refusals.push(
-                "templates names files: send them as template_files beside the configuration".to_owned(),
-            );
         }
         refusals
     }

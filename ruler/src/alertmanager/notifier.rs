@@ -270,8 +270,10 @@ impl Notifier {
             alert.groups.clear();
             for route in self.routes.matching(&alert.labels) {
                 let mut group = join_group(&draft, route, &alert, now);
-                let latest =
-                    TimestampMs(now.0.saturating_add(route.group_interval_ms.max(route.group_wait_ms)));
+                // A new receiver must not wait for the interval of the one before it.
+                let interval_ms =
+                    if self.has_told(&draft, route, &group) { route.group_interval_ms } else { 0 };
+                let latest = TimestampMs(now.0.saturating_add(interval_ms.max(route.group_wait_ms)));
                 group.next_flush = group.next_flush.min(latest);
                 alert.groups.insert(group.id.clone());
                 kept.insert(group.id.clone());
@@ -289,6 +291,20 @@ impl Notifier {
             }
         }
         draft.into_changes()
+    }
+
+    /// Whether the receiver of a route has heard of a group by each of its ways.
+    fn has_told(&self, draft: &Draft<'_>, route: &RouteNode, group: &Group) -> bool {
+        let mut ways =
+            self.config.receiver(&route.receiver).into_iter().flat_map(|receiver| &receiver.integrations);
+        ways.all(|way| {
+            let target = Target {
+                receiver: route.receiver.clone(),
+                kind: way.channel.kind().to_owned(),
+                index: way.index,
+            };
+            draft.notified(&group.key, &target).is_some()
+        })
     }
 
     /// Takes in what became of an attempt.

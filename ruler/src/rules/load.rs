@@ -29,6 +29,8 @@ const RULE_KEYS: [&str; 7] = ["record", "alert", "expr", "for", "keep_firing_for
 /// A rule file.
 #[derive(Clone, Debug, Default)]
 pub struct RuleFile {
+    /// Where its groups belong, in files for mimirtool.
+    pub namespace: Option<String>,
     /// In the order of the file.
     pub groups: Vec<Group>,
     /// Where a second document begins, which has no effect.
@@ -39,7 +41,9 @@ pub struct RuleFile {
 pub fn parse_rule_file(text: &str) -> Result<RuleFile, Vec<Mistake>> {
     let document = yaml::read(text);
     let mut reader = Reader { mistakes: document.mistakes };
-    let root = document.root.map(|root| reader.mapping(root, &["groups"])).unwrap_or_default();
+    let root = document.root.map(|root| reader.mapping(root, &["groups", "namespace"])).unwrap_or_default();
+    let (root, mut namespace): (Vec<_>, Vec<_>) = root.into_iter().partition(|entry| entry.key == "groups");
+    let namespace = namespace.pop().map(|entry| reader.text(entry.value)).filter(|name| !name.is_empty());
     let groups = root.into_iter().flat_map(|entry| reader.list(entry.value)).collect::<Vec<Node>>();
     let groups: Vec<GroupNode> = groups.into_iter().map(|node| reader.group(node)).collect();
     if reader.mistakes.is_empty() {
@@ -48,7 +52,7 @@ pub fn parse_rule_file(text: &str) -> Result<RuleFile, Vec<Mistake>> {
     match reader.mistakes.is_empty() {
         true => {
             let groups = groups.into_iter().map(|node| node.group).collect();
-            Ok(RuleFile { groups, ignored_from: document.ignored_from })
+            Ok(RuleFile { namespace, groups, ignored_from: document.ignored_from })
         }
         false => Err(reader.mistakes),
     }

@@ -1,8 +1,8 @@
-//! The commands of the README work as they are written, one after the other; then those of `docs/operating.md` for the demo.
+//! The commands of the README and of the start pages work as they are written, one after the other. So do those for leaving Prometheus.
 //!
 //! They run in one shell with a network and processes of its own: the README's ports are free there, and `pgrep` finds no
 //! other nodes. Only `make run` is replaced, by `saturn demo` in the background. A block of text shows what the commands
-//! before it print, where `...` stands for anything; Prometheus gets the block of YAML.
+//! before it print, where `...` stands for anything; Prometheus gets the block that is headed `# prometheus.yml`.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -57,7 +57,9 @@ fn script(pages: &str) -> String {
     for (number, (language, text)) in blocks(pages).enumerate() {
         let commands = match language {
             "sh" => text.to_owned(),
-            "yaml" => format!("cat > prometheus.yml <<'END'\n{text}\nEND\n{PROMETHEUS}"),
+            "yaml" if text.starts_with("# prometheus.yml") => {
+                format!("cat > prometheus.yml <<'END'\n{text}\nEND\n{PROMETHEUS}")
+            }
             _ => continue,
         };
         script += &format!("exec &> {number}\n{commands}\n");
@@ -83,7 +85,7 @@ fn check_output(pages: &str, folder: &Path) -> Result<()> {
     let mut printed = String::new();
     for (number, (language, text)) in blocks(pages).enumerate() {
         if language != "text" {
-            printed = std::fs::read_to_string(folder.join(number.to_string()))?;
+            printed = std::fs::read_to_string(folder.join(number.to_string())).unwrap_or_default();
             continue;
         }
         let mut lines = printed.lines();
@@ -99,12 +101,23 @@ fn check_output(pages: &str, folder: &Path) -> Result<()> {
 
 #[tokio::test]
 async fn the_commands_of_the_readme_work() -> Result<()> {
-    let (folder, pages) = (tempfile::tempdir()?, pages()?);
+    follow(&pages()?).await
+}
+
+#[tokio::test]
+async fn a_prometheus_moves_over_as_its_page_says() -> Result<()> {
+    let page = std::fs::read_to_string("../docs/migrate/prometheus.md")?;
+    let (before, after) = (include_str!("old_prometheus.sh"), include_str!("after_the_move.sh"));
+    follow(&format!("\n```sh\n{before}```\n{page}\n```sh\nset -x\n{after}```\n")).await
+}
+
+async fn follow(pages: &str) -> Result<()> {
+    let folder = tempfile::tempdir()?;
     let binaries = SaturnBinaries::locate();
     std::fs::create_dir(folder.path().join("bin"))?;
     symlink(&binaries.saturn, folder.path().join("bin/saturn"))?;
     symlink(&binaries.saturnctl, folder.path().join("bin/saturnctl"))?;
-    std::fs::write(folder.path().join("script"), script(&pages))?;
+    std::fs::write(folder.path().join("script"), script(pages))?;
 
     let mut command = Command::new("unshare");
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "script"]);
@@ -113,12 +126,11 @@ async fn the_commands_of_the_readme_work() -> Result<()> {
     let ended = shell.wait_end(LIMIT).await;
     if !ended.as_ref().is_ok_and(ExitStatus::success) {
         let printed = |number: usize| std::fs::read_to_string(folder.path().join(number.to_string())).ok();
-        let begun =
-            blocks(&pages).enumerate().filter_map(|(number, block)| Some((block.1, printed(number)?)));
+        let begun = blocks(pages).enumerate().filter_map(|(number, block)| Some((block.1, printed(number)?)));
         let (commands, printed) = begun.last().with_context(|| shell.log_text())?;
         bail!("these commands fail ({ended:?}):\n{commands}\n\nThey print:\n{printed}");
     }
-    check_output(&pages, folder.path())
+    check_output(pages, folder.path())
 }
 
 #[test]

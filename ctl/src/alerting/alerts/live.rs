@@ -1,6 +1,5 @@
 //! Alerts of a running cluster: which fire, what happened, and why.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -8,9 +7,9 @@ use reqwest::Method;
 use saturn_ruler::alertmanager::matchers::{Syntax, parse_matchers};
 use serde_json::{Value, json};
 
+use super::files::Files;
 use crate::alerting::rules::live::{changes, text_of, versions};
-use crate::api::{Api, Tenant};
-use crate::read;
+use crate::api::{Api, Refused, Tenant};
 use crate::terminal::exit::{Exit, WrongUsage};
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{counted, layout};
@@ -21,7 +20,7 @@ pub(crate) const CONFIGURATION: &str = "/am/api/v1/alerts";
 
 #[derive(Subcommand)]
 pub(crate) enum LiveCommand {
-    /// List the alerts that are pending or firing.
+    /// List the alerts of rules that are pending or firing.
     Ls(Tenant),
     /// Show what happened: alerts, notifications, silences and who takes care, the newest first.
     History(History),
@@ -123,11 +122,8 @@ pub(crate) enum ConfigurationCommand {
     Get(Tenant),
     /// Store a configuration file of Alertmanager. It is in force at once.
     Load {
-        /// Configuration file of Alertmanager.
-        file: PathBuf,
-        /// File with templates. Repeat it for further ones.
-        #[arg(long, value_name = "FILE")]
-        template: Vec<PathBuf>,
+        #[command(flatten)]
+        files: Files,
         #[command(flatten)]
         tenant: Tenant,
     },
@@ -315,18 +311,18 @@ pub(crate) async fn configure(
 ) -> anyhow::Result<Exit> {
     match command {
         ConfigurationCommand::Get(tenant) => {
-            output::print(&api.plain((Method::GET, CONFIGURATION), tenant.name(), String::new()).await?)?;
+            let text = api.plain((Method::GET, CONFIGURATION), tenant.name(), String::new()).await;
+            let is_missing =
+                text.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(Refused::is_not_found));
+            anyhow::ensure!(
+                !is_missing,
+                "the tenant has no configuration: store one with `saturnctl alerts config load`"
+            );
+            output::print(&text?)?;
         }
-        ConfigurationCommand::Load { file, template, tenant } => {
-            let text =
-                |file: &PathBuf| Ok::<_, anyhow::Error>(String::from_utf8_lossy(&read(file)?).into_owned());
-            let mut templates = serde_json::Map::new();
-            for file in template {
-                let name = file.file_name().unwrap_or(file.as_os_str()).to_string_lossy().into_owned();
-                templates.insert(name, text(file)?.into());
-            }
-            let body = json!({"alertmanager_config": text(file)?, "template_files": templates});
-            api.plain((Method::POST, CONFIGURATION), tenant.name(), body.to_string()).await?;
+        ConfigurationCommand::Load { files, tenant } => {
+            let body = serde_saphyr::to_string(&files.read()?.1)?;
+            api.plain((Method::POST, CONFIGURATION), tenant.name(), body).await?;
             output::tell("the configuration is in force\n");
         }
         ConfigurationCommand::Delete(tenant) => {

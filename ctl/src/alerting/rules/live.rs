@@ -1,6 +1,7 @@
 //! Rules of a running cluster: what they say, what they are, and what they were.
 
-use std::path::{Path, PathBuf};
+use std::collections::HashMap;
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
@@ -11,7 +12,7 @@ use serde_json::Value;
 use similar::TextDiff;
 
 use super::{complain_of, load};
-use crate::api::{Api, Tenant};
+use crate::api::{Api, Tenant, parse_label};
 use crate::terminal::exit::{Exit, WrongUsage};
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{counted, layout};
@@ -20,7 +21,7 @@ use crate::terminal::table::{counted, layout};
 pub(crate) enum LiveCommand {
     /// List the rules with their states.
     Ls(Tenant),
-    /// Print groups of rules as YAML: all, those of a namespace, or one.
+    /// Print groups of rules as YAML: all, one, or those of a namespace as a rule file.
     Get(Place),
     /// Store the groups of rule files. Each replaces the group of its name.
     #[command(after_help = "\
@@ -60,9 +61,12 @@ pub(crate) struct Load {
     /// Rule file.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Namespace of the groups; without one, the name of each file without its ending.
+    /// Namespace of the groups; without one, the key `namespace` of each file, or its name without the ending.
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
+    /// Add this label to all groups, such as the external label site=eu. Repeat it for further labels.
+    #[arg(long, value_name = "TEXT", value_parser = parse_label)]
+    label: Vec<(String, String)>,
     #[command(flatten)]
     tenant: Tenant,
 }
@@ -107,7 +111,11 @@ pub(crate) async fn run(api: &Api, command: &LiveCommand, output: Output) -> any
                 Some(namespace) => path(namespace, group.as_deref())?,
                 None => "/config/v1/rules".to_owned(),
             };
-            output::print(&api.plain((Method::GET, &path), tenant.name(), String::new()).await?)?;
+            let mut text = api.plain((Method::GET, &path), tenant.name(), String::new()).await?;
+            if let (Some(_), None, Some((_namespace, groups))) = (namespace, group, text.split_once('\n')) {
+                text = format!("groups:\n{groups}");
+            }
+            output::print(&text)?;
             Ok(Exit::Success)
         }
         LiveCommand::Load(args) => store(api, args, output).await,
@@ -204,16 +212,25 @@ async fn store(api: &Api, args: &Load, output: Output) -> anyhow::Result<Exit> {
         output::tell(&files.iter().map(super::describe).collect::<String>());
         return Ok(complain_of(&files));
     }
-    let mut stored = Vec::new();
-    for (path, file) in args.files.iter().zip(&files) {
-        let stem = || path.file_stem().unwrap_or(Path::new(path).as_os_str()).to_string_lossy().into_owned();
-        let namespace = args.namespace.clone().unwrap_or_else(stem);
+    let (mut groups, mut origins) = (Vec::new(), HashMap::new());
+    for file in &files {
+        let namespace = args.namespace.as_ref().unwrap_or(&file.namespace);
         for group in file.groups.iter().filter(|group| !group.rules.is_empty()) {
-            let path = self::path(&namespace, None)?;
-            api.plain((Method::POST, &path), args.tenant.name(), Group::to_yaml(group)).await?;
-            let (group, rules) = (group.name.clone(), group.rules.len());
-            stored.push(Stored { namespace: namespace.clone(), group, rules });
+            if let Some(other) = origins.insert((namespace, &group.name), &file.file) {
+                anyhow::bail!(
+                    "{other} and {} both have the group {namespace}/{}: load each with its own --namespace",
+                    file.file,
+                    group.name
+                );
+            }
+            let labels = args.label.iter().cloned().chain(group.labels.clone()).collect();
+            groups.push((namespace.clone(), Group { labels, ..group.clone() }));
         }
+    }
+    let mut stored = Vec::new();
+    for (namespace, group) in groups {
+        api.plain((Method::POST, &path(&namespace, None)?), args.tenant.name(), group.to_yaml()).await?;
+        stored.push(Stored { namespace, rules: group.rules.len(), group: group.name });
     }
     output.print(&stored, |stored| {
         let line =

@@ -3,7 +3,7 @@
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use saturn_proto::fleet::REPLAY_RATE_HEADER;
-use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
+use saturn_proto::prometheus::remote_write2::{DROPPED_HEADER, WRITTEN_HEADERS};
 use saturn_proto::rounds::ROWS_TYPE;
 use saturn_proto::senders::Format;
 
@@ -30,8 +30,12 @@ pub(super) async fn write(mut push: Push) -> Response {
             written.exemplars,
         ]
     });
+    let dropped = answer.as_ref().map_or(0, |written| written.dropped);
     let mut response = plain_answer(answer, StatusCode::NO_CONTENT);
     response.headers_mut().insert(REPLAY_RATE_HEADER, replay_rate.into());
+    if dropped > 0 {
+        response.headers_mut().insert(DROPPED_HEADER, dropped.into());
+    }
     if is_2 {
         for (name, count) in WRITTEN_HEADERS.into_iter().zip(counts) {
             response.headers_mut().insert(name, HeaderValue::from(count));

@@ -183,3 +183,15 @@ fn the_check_shows_when_notifications_leave() {
         ["repeat_interval 15s is looked at every group_interval 6s only: repeats come every 18s"]
     );
 }
+
+#[test]
+fn a_new_receiver_hears_of_old_alerts_after_the_group_wait() {
+    let mut server = server(
+        "{route: {receiver: nobody, group_by: [alertname], group_wait: 1s}, receivers: [{name: nobody}]}",
+    );
+    post(&mut server, 0.0, posted("X", None));
+    assert_eq!(run(&mut server, 10.0), []);
+    server.notifier.configure(Arc::new(Config::read(CONFIG).expect("valid")), NotifierSettings::default());
+    server.commit(server.notifier.regroup(at(10.0)));
+    assert_eq!(run(&mut server, 20.0), [(12, "first notification")]);
+}
