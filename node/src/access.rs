@@ -99,7 +99,7 @@ impl Access {
             let is_script = request.headers().get("sec-fetch-dest").is_some_and(|dest| dest == "empty");
             match access.admitted(right, request).await {
                 Ok(request) if right.is_administration() && !request.method().is_safe() => {
-                    access.recorded(request, next).await
+                    access.recorded(right, request, next).await
                 }
                 Ok(request) => next.run(request).await,
                 Err(error) => match invitation.filter(|_| error.is_unauthorized()) {
@@ -140,7 +140,8 @@ impl Access {
         }
         let (mut parts, body) = request.into_parts();
         let (caller, tenant) = self.credentials.identify(&parts).await?;
-        let grant = caller.check(right)?;
+        let grant =
+            caller.check(right).inspect_err(|error| self.credentials.note_refusal(&caller, &parts, error))?;
         let now = &self.credentials.now;
         if right.is_administration() {
             check_site(&parts.method, &parts.headers)?;
@@ -151,7 +152,8 @@ impl Access {
                 ));
             }
         }
-        let names = tenant::named(&mut parts, &grant, tenant).await?;
+        let names = tenant::named(&mut parts, &grant, tenant).await;
+        let names = names.inspect_err(|error| self.credentials.note_refusal(&caller, &parts, error))?;
         // Operators can still work with tenants that are suspended.
         let is_operator = caller.proof == Proof::Secret || right.scope() == Some(Scope::Admin);
         parts.extensions.insert(tenant::found(&names, now, is_operator));
@@ -160,7 +162,7 @@ impl Access {
     }
 
     /// Answers a request that changes something, and writes into the audit log what came of it.
-    async fn recorded(&self, request: Request, next: Next) -> Response {
+    async fn recorded(&self, right: Right, request: Request, next: Next) -> Response {
         let (parts, body) = request.into_parts();
         let form = match axum::body::to_bytes(body, FORM_BYTES_MAX).await {
             Ok(form) => form,
@@ -175,10 +177,12 @@ impl Access {
         let in_body = form_urlencoded::parse(if is_form { &form } else { b"" });
         let parameters = form_urlencoded::parse(query).chain(in_body);
         let with: Vec<String> = parameters.map(|(name, value)| format!("{name}={value}")).collect();
+        let tenants = parts.extensions.get().filter(|_| matches!(right, Right::Tenant(_)));
         let mut entry = AuditEntry {
             who: parts.extensions.get().map(|caller: &Caller| caller.name.clone()).unwrap_or_default(),
             from: client_of(&parts),
             what: format!("{} {}", parts.method, parts.uri.path()),
+            tenant: tenants.map(tenant::Found::names).unwrap_or_default(),
             with: with.join(" "),
             ..AuditEntry::default()
         };

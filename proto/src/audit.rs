@@ -6,6 +6,8 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+/// Files that a node keeps, one for each month.
+pub const FILES_MAX: usize = 13;
 /// Stands before the hash of a line, which is its last field.
 const HASH_FIELD: &str = ",\"hash\":\"";
 const HASH_CHARS: usize = 64;
@@ -23,6 +25,9 @@ pub struct AuditEntry {
     pub from: String,
     /// What: method and path of the request, or an event.
     pub what: String,
+    /// Whose data it is about, if it is about that of a tenant.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub tenant: String,
     /// Its parameters.
     pub with: String,
     /// The HTTP status of the answer; 0 for events.

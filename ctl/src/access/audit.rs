@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use clap::Subcommand;
-use saturn_proto::audit::AuditChain;
+use saturn_proto::audit::{AuditChain, FILES_MAX};
 use serde::Serialize;
 
 use crate::terminal::exit::Exit;
@@ -21,6 +21,9 @@ Exit codes: 0 the log is as the node wrote it, 3 it is not, 1 the log could not 
         /// Data directory of the node, or a copy of the folder `audit` in it.
         #[arg(value_name = "DIR")]
         dir: PathBuf,
+        /// The last hash of an earlier check. Only this shows that the end of the log was cut off, or that all was written anew.
+        #[arg(long, value_name = "TEXT")]
+        expect: Option<String>,
     },
 }
 
@@ -38,13 +41,13 @@ struct Verdict {
 }
 
 pub(crate) fn run(command: &AuditCommand, output: Output) -> anyhow::Result<Exit> {
-    let AuditCommand::Verify { dir } = command;
-    let verdict = verify(dir)?;
+    let AuditCommand::Verify { dir, expect } = command;
+    let verdict = verify(dir, expect.as_deref())?;
     output.print(&verdict, describe)?;
     Ok(if verdict.broken.is_empty() { Exit::Success } else { Exit::Problem })
 }
 
-fn verify(dir: &Path) -> anyhow::Result<Verdict> {
+fn verify(dir: &Path, mut expected: Option<&str>) -> anyhow::Result<Verdict> {
     let inner = dir.join("audit");
     let folder = if inner.is_dir() { &inner } else { dir };
     let entries = fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))?;
@@ -54,7 +57,9 @@ fn verify(dir: &Path) -> anyhow::Result<Verdict> {
     // Their names are months.
     files.sort();
     ensure!(!files.is_empty(), "{} has no audit log: expected files such as 2026-12.jsonl", folder.display());
-    let (mut chain, mut verdict) = (AuditChain::default(), Verdict::default());
+    // Until the node deletes old files, its first line follows none.
+    let last = (files.len() < FILES_MAX).then(String::new);
+    let (mut chain, mut verdict) = (AuditChain { last }, Verdict::default());
     for file in files {
         let text = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
         let text = String::from_utf8_lossy(&text);
@@ -64,6 +69,7 @@ fn verify(dir: &Path) -> anyhow::Result<Verdict> {
             match chain.check(line) {
                 Ok(entry) => {
                     verdict.lines += 1;
+                    expected.take_if(|hash| chain.last.as_deref() == Some(hash));
                     verdict.first.get_or_insert_with(|| entry.time.clone());
                     verdict.last = Some(entry.time);
                 }
@@ -73,7 +79,11 @@ fn verify(dir: &Path) -> anyhow::Result<Verdict> {
             }
         }
     }
-    verdict.last_hash = chain.last;
+    if verdict.lines == 0 {
+        verdict.broken.push("the log has no valid line".to_owned());
+    }
+    verdict.broken.extend(expected.map(|hash| format!("no line has the hash {hash}")));
+    verdict.last_hash = chain.last.filter(|hash| !hash.is_empty());
     Ok(verdict)
 }
 

@@ -10,11 +10,9 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
-use saturn_proto::audit::{AuditChain, AuditEntry};
+use saturn_proto::audit::{AuditChain, AuditEntry, FILES_MAX};
 use tokio::sync::{mpsc, oneshot};
 
-/// Files that are kept, the current one included.
-const FILES_MAX: usize = 13;
 /// Entries that may wait for the disk.
 const WAITING_MAX: usize = 1024;
 /// How long a request waits until its entry is on the disk.

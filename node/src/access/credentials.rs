@@ -11,7 +11,7 @@ use saturn_cluster::clock;
 use saturn_proto::audit::AuditEntry;
 
 use super::audit::Audit;
-use super::caller::{Caller, unless_admin};
+use super::caller::{Caller, Proof, unless_admin};
 use super::door::{certified, client_of};
 use super::failures::Failures;
 use super::issuers::Unverified;
@@ -38,6 +38,8 @@ pub(crate) struct Credentials {
     /// When each API key was last used here (Unix milliseconds).
     key_uses: Mutex<BTreeMap<String, i64>>,
     failures: Failures,
+    /// Known callers who asked for too much.
+    trespasses: Failures,
     /// For clusters without a secret.
     own_cookie_key: [u8; 32],
 }
@@ -55,8 +57,11 @@ impl Shown {
     /// What the audit log and the counts of failures call it. Secrets are no part of it.
     fn name(&self) -> String {
         match self {
-            Self::Token(token) | Self::Password(_, token) if saturn_cluster::is_key(token) => {
-                format!("key {}", token.split('_').nth(1).unwrap_or_default())
+            // People also give a key as the name.
+            Self::Token(token) | Self::Password(_, token) | Self::Password(token, _)
+                if saturn_cluster::is_key(token) =>
+            {
+                format!("key {:.8}", token.split('_').nth(1).unwrap_or_default())
             }
             Self::Token(_) => "a token".to_owned(),
             Self::Password(name, _) => format!("user {name}"),
@@ -75,7 +80,17 @@ impl Credentials {
         let (key_uses, failures) = (Mutex::default(), Failures::default());
         let mut own_cookie_key = [0; 32];
         getrandom::fill(&mut own_cookie_key).expect("the system has random bytes");
-        Self { now, has_secret, allows_anonymous, web, audit, key_uses, failures, own_cookie_key }
+        Self {
+            now,
+            has_secret,
+            allows_anonymous,
+            web,
+            audit,
+            key_uses,
+            failures,
+            trespasses: Failures::default(),
+            own_cookie_key,
+        }
     }
 
     /// Keys that sign cookies.
@@ -124,6 +139,24 @@ impl Credentials {
             self.audit.note(AuditEntry { who, from, what, status: 401, ..AuditEntry::default() });
         }
         Err(wrong())
+    }
+
+    /// Writes into the audit log that a known caller was refused; not each time, so that nobody fills the disk with it.
+    pub(super) fn note_refusal(&self, caller: &Caller, parts: &Parts, error: &ApiError) {
+        let ((status, with), who, from) = (error.clone().into_plain(), caller.name.clone(), client_of(parts));
+        let what = format!("{} {:.200}", parts.method, parts.uri.path());
+        if caller.proof != Proof::None
+            && self.trespasses.count([&who, &from], format!("{what} {with}").as_bytes())
+        {
+            self.audit.note(AuditEntry {
+                who,
+                from,
+                what,
+                with,
+                status: status.as_u16(),
+                ..AuditEntry::default()
+            });
+        }
     }
 
     /// Somebody whom the browser or the certificate names, or nobody in particular.

@@ -66,6 +66,12 @@ impl Tenants {
 #[derive(Clone)]
 pub(super) struct Found(Result<Vec<Arc<saturn_replication::Tenant>>, ApiError>);
 
+impl Found {
+    pub(super) fn names(&self) -> String {
+        self.0.iter().flatten().map(|tenant| tenant.id.as_str()).collect::<Vec<_>>().join("|")
+    }
+}
+
 /// On whose behalf a request about one tenant reads.
 pub(crate) fn asker(tenant: &saturn_replication::Tenant) -> Asker {
     let (tenants, limits) = (vec![tenant.id.clone()], tenant.limits.clone());

@@ -70,7 +70,35 @@ async fn the_log_has_who_did_what_and_shows_if_it_was_changed() -> Result<()> {
     let (code, text) =
         forged(lines[..3].iter().chain(&lines[4..]).map(|line| format!("{line}\n")).collect())?;
     ensure!(code == Some(3) && text.contains("jsonl:4 does not follow"), "{text}");
+    for cut in [log[lines[0].len() + 1..].to_owned(), String::new()] {
+        ensure!(forged(cut)?.0 == Some(3), "a log without its beginning passes");
+    }
+    let last_hash = log.rsplit('"').nth(1).context("no hash")?;
+    let expecting = |dir: &Path| {
+        cluster.saturnctl(0, &["audit", "verify", "--expect", last_hash, &dir.to_string_lossy()])
+    };
+    expecting(dir)?;
+    forged(format!("{}\n", lines[0]))?;
+    ensure!(expecting(copy.path()).is_err(), "a log without its end passes");
     let empty = tempfile::tempdir()?;
     ensure!(verify(&cluster, empty.path())?.status.code() == Some(1));
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn the_log_has_tenants_and_trespassers_and_no_key() -> Result<()> {
+    let cluster = closed(1).await?;
+    let key = create(&cluster, &["--scope", "read", "--tenant", "a"])?;
+    let labels = |tenant: &str| Client::new().get(format!("{}/t/{tenant}/api/v1/labels", cluster.url(0)));
+    ensure!(labels("a").basic_auth(&key, Some("")).send().await?.status() == 401);
+    for _ in 0..3 {
+        ensure!(labels("b").bearer_auth(&key).send().await?.status() == 403);
+    }
+    cluster.saturnctl(0, &["dashboard", "mark", "deployed", "--tenant", "c"])?;
+
+    let file = fs::read_dir(cluster.nodes()[0].data_dir.join("audit"))?.next().context("no file")??.path();
+    let log = fs::read_to_string(file)?;
+    ensure!(log.contains("sign-in refused") && !log.contains(&key), "{log}");
+    ensure!(log.matches("does not cover tenant b").count() == 1 && log.contains(r#""tenant":"c""#), "{log}");
     cluster.finish().await
 }
