@@ -210,7 +210,13 @@ fn standing_text(registered: Option<&PlacementMember>) -> &'static str {
 /// Per shard: replicas alive, slots, quorum.
 fn alive_replicas(view: &View, placement: Option<&Placement>) -> Vec<(usize, usize, usize)> {
     let Some(placement) = placement else { return Vec::new() };
-    let count = |slots: &[NodeId]| slots.iter().filter(|id| view.is_alive(id)).count();
+    // A node that runs with another data directory is no replica until the cluster has let it in.
+    let is_up = |member: &&PlacementMember| {
+        view.is_alive(&member.id)
+            && view.member(&member.id).is_some_and(|state| state.member.generation == member.generation)
+    };
+    let up: BTreeSet<&NodeId> = placement.members.iter().filter(is_up).map(|member| &member.id).collect();
+    let count = |slots: &[NodeId]| slots.iter().filter(|id| up.contains(id)).count();
     let shards = placement.shards.iter();
     shards.map(|record| (count(&record.slots), record.slots.len(), record.quorum())).collect()
 }

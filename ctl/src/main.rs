@@ -217,6 +217,10 @@ fn read_secrets(file: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
 }
 
 async fn run(cli: Cli) -> anyhow::Result<Exit> {
+    // It makes the file that SATURN_CA_FILE may name already.
+    if let Command::Certificate(command) = &cli.command {
+        return certificate::run(command, cli.output);
+    }
     let profile = Profile::read(cli.profile.as_deref())?;
     let address = cli.address.as_ref().or(profile.address.as_ref()).map_or(ADDRESS, String::as_str);
     let api = Api::new(address, &login(&cli, &profile)?)?;
@@ -233,7 +237,7 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Repair(args) => shard::repair(&api, &args, cli.output).await,
         Command::Reload => reload(&api, cli.output).await,
         Command::Clock(command) => clock::run(&api, &command, cli.output).await,
-        Command::Certificate(command) => certificate::run(&command, cli.output),
+        Command::Certificate(_) => unreachable!("it has returned above"),
         Command::Audit(command) => audit::run(&command, cli.output),
         Command::Storage(command) => storage::run(&command, cli.output),
         Command::Alerts(command) => alerts::run(&api, &command, cli.output).await,

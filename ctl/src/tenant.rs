@@ -4,16 +4,19 @@ mod life;
 pub(crate) mod metrics;
 mod usage;
 
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Subcommand;
 use saturn_model::TenantId;
+use saturn_promql::parse_duration;
 use saturn_proto::report::{TenantReport, TenantSettingReport, TenantShardsReport};
+use saturn_ring::{RETENTION, selector_of};
 
 use crate::api::Api;
 use crate::terminal::exit::{Exit, WrongUsage};
-use crate::terminal::output::Output;
+use crate::terminal::output::{Output, is_confirmed};
 use crate::terminal::table::layout;
 
 #[derive(Subcommand)]
@@ -65,6 +68,9 @@ Examples:
         /// Change nothing, and compare the new values with what the tenant used within the last day.
         #[arg(long, conflicts_with = "all")]
         dry_run: bool,
+        /// On a terminal, do not ask before a shorter retention deletes samples.
+        #[arg(long)]
+        yes: bool,
     },
     /// Remove a tenant's own values, so that those for all tenants apply again.
     Unset {
@@ -136,13 +142,8 @@ pub(crate) async fn run(api: &Api, command: &TenantCommand, output: Output) -> a
         }
         TenantCommand::Ls => return list(api, output).await,
         TenantCommand::Shards { name } => return shards(api, name, output).await,
-        TenantCommand::Show { name: Some(name) } => api.report_to_operator(&path_of(name)?, &[]).await?,
-        TenantCommand::Show { name: None } => {
-            let all: Vec<TenantReport> = api.report_to_operator(TENANTS, &[]).await?;
-            let first = all.into_iter().find(|report| report.tenant.is_none());
-            first.context("the node did not send the settings for all tenants")?
-        }
-        TenantCommand::Set { settings, whose: Whose { tenant: Some(name), .. }, dry_run: true } => {
+        TenantCommand::Show { name } => settings_of(api, name.as_deref()).await?,
+        TenantCommand::Set { settings, whose: Whose { tenant: Some(name), .. }, dry_run: true, .. } => {
             let now: TenantReport = api.report_to_operator(&path_of(name)?, &[]).await?;
             let mut form = pairs("set", settings);
             form.push(("dry_run", "true".to_owned()));
@@ -151,11 +152,48 @@ pub(crate) async fn run(api: &Api, command: &TenantCommand, output: Output) -> a
             output.print(&then, |_| compared)?;
             return Ok(Exit::Success);
         }
-        TenantCommand::Set { settings, whose, .. } => change(api, whose, &pairs("set", settings)).await?,
+        TenantCommand::Set { settings, whose, yes, .. } => {
+            let form = pairs("set", settings);
+            if !yes && std::io::stdin().is_terminal() && !may_shorten(api, whose, &form).await? {
+                return Ok(Exit::Refused);
+            }
+            change(api, whose, &form).await?
+        }
         TenantCommand::Unset { settings, whose } => change(api, whose, &pairs("unset", settings)).await?,
     };
     output.print(&report, describe_settings)?;
     Ok(Exit::Success)
+}
+
+/// The settings of a tenant, or those for all.
+async fn settings_of(api: &Api, tenant: Option<&str>) -> anyhow::Result<TenantReport> {
+    if let Some(name) = tenant {
+        return api.report_to_operator(&path_of(name)?, &[]).await;
+    }
+    let all: Vec<TenantReport> = api.report_to_operator(TENANTS, &[]).await?;
+    all.into_iter()
+        .find(|report| report.tenant.is_none())
+        .context("the node did not send the settings for all tenants")
+}
+
+/// Asks if a change deletes samples.
+async fn may_shorten(api: &Api, whose: &Whose, form: &[(&str, String)]) -> anyhow::Result<bool> {
+    let now = settings_of(api, whose.tenant.as_deref()).await?;
+    let then = change(api, whose, &[form, &[("dry_run", "true".to_owned())]].concat()).await?;
+    let shorter = shortened(&now, &then);
+    Ok(shorter.is_empty() || is_confirmed(&format!("{shorter}Nodes then delete what is older. Go on?"))?)
+}
+
+/// A line for each retention that gets shorter. One setting can change several.
+fn shortened(now: &TenantReport, then: &TenantReport) -> String {
+    let named = |name: &str| now.settings.iter().find(|setting| setting.name == name);
+    let ms = |value: &str| parse_duration(value).unwrap_or(i64::MAX);
+    let line = |new: &TenantSettingReport| {
+        let old = named(&new.name).or_else(|| named(selector_of(&new.name)?.0))?;
+        (ms(&new.value) < ms(&old.value))
+            .then(|| format!("{}: {} instead of {}\n", new.name, new.value, old.value))
+    };
+    then.settings.iter().filter(|setting| setting.name.starts_with(RETENTION)).filter_map(line).collect()
 }
 
 /// The ingest settings of a tenant or of all, after `new` ones have replaced them.
@@ -268,6 +306,26 @@ mod tests {
             "SETTING    VALUE  SET FOR  DESCRIPTION\n\
              retention  30d    tenant   What it is.\n\
              shards     8      tenant   What it is.\n"
+        );
+    }
+
+    #[test]
+    fn each_shorter_retention_is_named() {
+        let report = |settings: &str| {
+            let pairs = settings.split(' ').filter_map(|pair| pair.rsplit_once('='));
+            let setting = |(name, value): (&str, &str)| TenantSettingReport {
+                name: name.into(),
+                value: value.into(),
+                origin: String::new(),
+                help: String::new(),
+            };
+            TenantReport { tenant: None, settings: pairs.map(setting).collect() }
+        };
+        let now = report("retention=30d retention_half_hours=forever query_timeout=2m");
+        let then = report("retention=60d retention_half_hours=60d retention{a='b'}=3d query_timeout=1m");
+        assert_eq!(
+            shortened(&now, &then),
+            "retention_half_hours: 60d instead of forever\nretention{a='b'}: 3d instead of 30d\n"
         );
     }
 

@@ -149,6 +149,9 @@ struct What {
     selectors: Vec<String>,
     #[command(flatten)]
     range: Range,
+    /// If the source is a Saturn that has lost its quorum: take what its remaining nodes have.
+    #[arg(long)]
+    partial: bool,
 }
 
 const DAY_MS: i64 = 24 * 3_600_000;

@@ -24,8 +24,7 @@ use uuid::Uuid;
 
 use crate::membership::durability::{LostShards, Positions, position_from};
 use crate::membership::gossip::{GossipRequest, View};
-use crate::membership::identity::DataDir;
-use crate::membership::identity::Role;
+use crate::membership::identity::{DataDir, Role};
 use crate::metadata::authority::Authority;
 use crate::metadata::raft::format::LEVEL;
 use crate::metadata::raft::{GroupId, ProposeError, Voter};
@@ -382,7 +381,7 @@ async fn take_place(
     };
     Ok(format!(
         "the cluster knows {me} with another data directory, and {why}: start {me} with that directory; if it is lost, run \
-         `saturnctl ring replace {me} {me}`"
+         `saturnctl ring replace {me} {me}`, which needs a majority of the nodes"
     ))
 }
 

@@ -82,8 +82,8 @@ impl Cluster {
             tokio::time::sleep(LOOK_SOON).await;
         }
         Err(Refusal::Unavailable(
-            "the change is committed, but too few members are reachable to apply it now: it takes effect \
-             once they are"
+            "the change is committed, but not yet in force: too few members are reachable, or their disks are full. \
+             It takes effect by itself once `saturnctl doctor` finds neither"
                 .into(),
         ))
     }

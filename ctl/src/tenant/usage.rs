@@ -48,11 +48,22 @@ fn describe(usage: &[UsageReport]) -> String {
             usage.queries,
             usage.read_samples,
             usage.refused_samples,
+            usage.refused.values().map(|refused| refused.requests).sum(),
         ];
         let counts = counts.map(|count| count.to_string());
         [usage.from.clone(), usage.tenant.clone()].into_iter().chain(counts).collect()
     };
-    let header = ["FROM", "TENANT", "SAMPLES", "SERIES", "HOSTS", "QUERIES", "SAMPLES READ", "REFUSED"];
+    let header = [
+        "FROM",
+        "TENANT",
+        "SAMPLES",
+        "SERIES",
+        "HOSTS",
+        "QUERIES",
+        "SAMPLES READ",
+        "SAMPLES REFUSED",
+        "REQUESTS REFUSED",
+    ];
     layout(&header, &usage.iter().map(row).collect::<Vec<_>>())
 }
 

@@ -22,7 +22,9 @@ use crate::terminal::table::counted;
 const SAMPLES_TOGETHER: usize = 1_000_000;
 
 pub(super) async fn export(api: &Api, args: &ToFile) -> anyhow::Result<Exit> {
-    let (matchers, mut pieces) = (args.what.matchers()?, Pieces::new(args.what.bounds_ms()?));
+    let mut pieces = Pieces::new(args.what.bounds_ms()?);
+    // A wrong selector must not empty the file.
+    args.what.matchers()?;
     let create = |path: &std::path::PathBuf| -> anyhow::Result<_> {
         Ok(BufWriter::new(File::create(path).with_context(|| format!("cannot write {}", path.display()))?))
     };
@@ -32,7 +34,7 @@ pub(super) async fn export(api: &Api, args: &ToFile) -> anyhow::Result<Exit> {
         None => print(text),
     };
     let (mut progress, mut samples, mut histograms) = (Progress::start(), 0_u64, 0_u64);
-    while let Some(series) = read_piece(api, args.tenant.name(), &matchers, &mut pieces).await? {
+    while let Some(series) = read_piece(api, args.tenant.name(), &args.what, &mut pieces).await? {
         for TimeSeries { labels, samples: own, histograms: others } in same_once(series) {
             let pairs = labels.iter().map(|label| (label.name.as_str(), label.value.as_str()));
             let (labels, mut text) = (Labels::from_pairs(pairs)?, String::new());

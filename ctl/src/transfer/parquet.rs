@@ -16,11 +16,13 @@ use crate::terminal::progress::Progress;
 use crate::terminal::table::counted;
 
 pub(super) async fn export(api: &Api, args: &ToTable) -> anyhow::Result<Exit> {
-    let (matchers, mut pieces) = (args.what.matchers()?, Pieces::new(args.what.bounds_ms()?));
+    let mut pieces = Pieces::new(args.what.bounds_ms()?);
+    // A wrong selector must not empty the file.
+    args.what.matchers()?;
     let file = File::create(&args.file).with_context(|| format!("cannot write {}", args.file.display()))?;
     let mut table = TableWriter::new(BufWriter::new(file), &["value"])?;
     let (mut progress, mut samples, mut histograms) = (Progress::start(), 0_u64, 0_u64);
-    while let Some(series) = read_piece(api, args.tenant.name(), &matchers, &mut pieces).await? {
+    while let Some(series) = read_piece(api, args.tenant.name(), &args.what, &mut pieces).await? {
         for series in same_once(series) {
             let labels = || series.labels.iter().map(|label| (label.name.as_str(), label.value.as_str()));
             let metric = labels().find(|(name, _)| *name == "__name__").map_or("", |(_, metric)| metric);

@@ -7,7 +7,7 @@ use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest, Re
 use saturn_proto::snappy;
 
 use super::writer::Writer;
-use super::{FromServer, Pieces};
+use super::{FromServer, Pieces, What};
 use crate::api::Api;
 use crate::terminal::progress::Progress;
 
@@ -16,9 +16,9 @@ const ANSWER_BYTES_MAX: usize = 4 << 30;
 
 pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow::Result<()> {
     let server = Api::foreign(&args.url, &args.source_header)?;
-    let (matchers, mut pieces) = (args.what.matchers()?, Pieces::new(args.what.bounds_ms()?));
+    let mut pieces = Pieces::new(args.what.bounds_ms()?);
     let mut progress = Progress::start();
-    while let Some(series) = read_piece(&server, None, &matchers, &mut pieces).await? {
+    while let Some(series) = read_piece(&server, None, &args.what, &mut pieces).await? {
         for series in series {
             writer.push(series).await?;
         }
@@ -32,9 +32,11 @@ pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow
 pub(super) async fn read_piece(
     server: &Api,
     tenant: Option<&str>,
-    matchers: &[Vec<Matcher>],
+    what: &What,
     pieces: &mut Pieces,
 ) -> anyhow::Result<Option<Vec<TimeSeries>>> {
+    let matchers = what.matchers()?;
+    let path = if what.partial { "/api/v1/read?partial_response=true" } else { "/api/v1/read" };
     while let Some((start, end)) = pieces.next() {
         let query = |matchers: &Vec<Matcher>| Query {
             start_timestamp_ms: start,
@@ -42,7 +44,7 @@ pub(super) async fn read_piece(
             matchers: matchers.iter().map(LabelMatcher::from).collect(),
         };
         let request = ReadRequest { queries: matchers.iter().map(query).collect(), ..ReadRequest::default() };
-        let (status, _, body) = server.message("/api/v1/read", tenant, &request.encode_to_vec()).await?;
+        let (status, _, body) = server.message(path, tenant, &request.encode_to_vec()).await?;
         if !status.is_success() {
             let text = String::from_utf8_lossy(&body);
             if text.contains("limit") && pieces.shorten() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
@@ -38,6 +38,7 @@ const FRAME_CHUNKS_MAX: usize = 500;
 pub(crate) async fn read(
     State(queries): State<Queries>,
     Tenant(tenant): Tenant,
+    RawQuery(parameters): RawQuery,
     body: Body,
 ) -> Result<Response, ApiError> {
     let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
@@ -53,20 +54,28 @@ pub(crate) async fn read(
             })?
         }
     };
+    let takes_part =
+        parameters.is_some_and(|text| text.split('&').any(|pair| pair == "partial_response=true"));
     let mut results = Vec::with_capacity(request.queries.len());
     let (_turn, budget) = (frontend.turn(&asker(&tenant)).await?, frontend.budget(&tenant.limits));
     for query in &request.queries {
-        results.push(select(coordinator, &tenant, query, &budget).await?);
+        let (series, missing) = select(coordinator, &tenant, query, &budget).await?;
+        // The protocol has no place for warnings: an incomplete answer is an error, unless the client has asked for one.
+        if let Some(text) = missing.filter(|_| !takes_part) {
+            return Err(ApiError::unavailable(text));
+        }
+        results.push(series);
     }
     Ok(if form == STREAMED_XOR_CHUNKS { streamed(results, budget) } else { sampled(&results) })
 }
 
+/// The series, and what is missing of them.
 async fn select(
     coordinator: &Coordinator,
     tenant: &saturn_replication::Tenant,
     query: &Query,
     budget: &Arc<SampleBudget>,
-) -> Result<Vec<SeriesColumns>, ApiError> {
+) -> Result<(Vec<SeriesColumns>, Option<String>), ApiError> {
     let matchers = query.matchers.iter().map(|m| m.to_matcher()).collect::<Result<_, _>>();
     let (first_ms, last_ms) = (query.start_timestamp_ms, query.end_timestamp_ms);
     let selection = Selection {
@@ -84,17 +93,14 @@ async fn select(
         }
         other => other.into(),
     })?;
-    // The protocol has no place for warnings: an incomplete answer is an error.
-    let missing = describe_missing(&answer.completeness).into_iter().next();
-    if let Some(text) = missing.or_else(|| describe_unread(&answer.value)) {
-        return Err(ApiError::unavailable(text));
-    }
+    let missing =
+        describe_missing(&answer.completeness).into_iter().next().or_else(|| describe_unread(&answer.value));
     // Kept samples come by whole periods.
     let within = |series: SeriesColumns| {
         let is_whole = series.left_out.is_empty() && series.histograms.left_out.is_empty();
         if is_whole { series } else { series.between(first_ms, last_ms) }
     };
-    Ok(answer.value.into_iter().map(within).filter(|series| !series.is_empty()).collect())
+    Ok((answer.value.into_iter().map(within).filter(|series| !series.is_empty()).collect(), missing))
 }
 
 fn sampled(results: &[Vec<SeriesColumns>]) -> Response {

@@ -95,11 +95,13 @@ impl Disk {
             .map_or(u64::MAX, |found| found.f_bavail.saturating_mul(found.f_frsize));
         let was_full = last.is_some_and(|answer| answer.free < self.reserve);
         let is_full = free < self.reserve;
-        if is_full != was_full {
-            tracing::warn!(
-                dir = %self.dir.display(), free, reserve = self.reserve, is_full,
-                "the free disk space crossed the reserve; writes are refused while is_full=true"
-            );
+        let (dir, reserve) = (self.dir.display(), self.reserve);
+        match (was_full, is_full) {
+            (false, true) => {
+                tracing::warn!(%dir, free, reserve, "the disk is almost full; this node refuses writes")
+            }
+            (true, false) => tracing::info!(%dir, free, "the disk has room; this node takes writes again"),
+            _ => {}
         }
         metrics.disk_full.set(i64::from(is_full));
         metrics.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));

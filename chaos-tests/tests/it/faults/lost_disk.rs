@@ -196,3 +196,28 @@ async fn an_empty_data_directory_takes_the_place_of_a_lost_one() -> Result<()> {
     cluster.wait_ready().await?;
     cluster.finish().await
 }
+
+#[tokio::test]
+async fn after_two_lost_disks_the_last_node_says_so_and_gives_its_samples() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let sample = [Series::new(&[("__name__", "precious")], &[(now_ms() - 1000, 7.0)])];
+    ensure!(cluster.endpoint(0, TENANT).write(&sample).await?.status == 204);
+    cluster.tolerate(Tolerance::Errors);
+    cluster.kill9(1)?;
+    cluster.kill9(2)?;
+    for index in [1, 2] {
+        std::fs::remove_dir_all(&cluster.nodes()[index].data_dir)?;
+        cluster.spawn(index)?;
+    }
+    let status = eventually("both are back with other disks", LIMIT, async || {
+        let status = cluster.saturnctl(0, &["ring", "status"])?;
+        Ok((status.matches(" replaced ").count() == 2).then_some(status))
+    })
+    .await?;
+    ensure!(status.contains("have no quorum"), "{status}");
+    let export = ["export", "openmetrics", "--tenant", TENANT, "--last", "30m", "--partial"];
+    ensure!(cluster.saturnctl(0, &export[..6]).is_err(), "nobody gets a part without asking for it");
+    let text = cluster.saturnctl(0, &export)?;
+    ensure!(text.starts_with("precious"), "{text}");
+    cluster.finish().await
+}
