@@ -7,8 +7,8 @@
 //! | content | n | |
 //! | tag or checksum | 16 or 4 | of XChaCha20-Poly1305, or CRC-32C of the content and its place |
 //!
-//! A piece belongs to its place, which is the name of the object and the offset there, so it cannot be moved. Pieces without encryption are read
-//! also when there is a key: whoever can write to the store can forge those.
+//! A piece belongs to its place, which is the name of the object and the offset there, so it cannot be moved. With a key, pieces without
+//! encryption are refused: whoever can write to the store could forge those.
 
 use chacha20poly1305::aead::{Aead as _, Payload};
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
@@ -29,6 +29,7 @@ const PIECE_BYTES_MAX: usize = 256 << 20;
 pub struct Cipher {
     /// The first one encrypts, each one decrypts.
     keys: Vec<XChaCha20Poly1305>,
+    allows_unencrypted: bool,
 }
 
 impl std::fmt::Debug for Cipher {
@@ -44,7 +45,13 @@ impl Cipher {
             let key = Sha256::new().chain_update(b"saturn archive v1\0").chain_update(secret).finalize();
             XChaCha20Poly1305::new_from_slice(&key).expect("a SHA-256 has 32 bytes")
         };
-        Self { keys: secrets.iter().map(key).collect() }
+        Self { keys: secrets.iter().map(key).collect(), allows_unencrypted: false }
+    }
+
+    /// The same for an archive that got its key later, if the operator says so.
+    #[must_use]
+    pub fn allowing_unencrypted(self, allows_unencrypted: bool) -> Self {
+        Self { allows_unencrypted, ..self }
     }
 
     /// Whether there is a key.
@@ -85,6 +92,9 @@ impl Cipher {
                 packed.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(|| damaged("too little is there"))?;
             if checksum((name, offset), content) != u32::from_le_bytes(*found) {
                 return Err(damaged("the checksum is wrong"));
+            }
+            if self.encrypts() && !self.allows_unencrypted {
+                return Err(ArchiveError::Unencrypted(name.to_owned()));
             }
             content.get(1..).ok_or_else(|| damaged("too little is there"))?.to_vec()
         } else {
@@ -154,6 +164,14 @@ mod tests {
             Cipher::default().pack(PLACE, b"a piece that is longer than a nonce").expect("packed");
         packed[0] ^= ENCRYPTED;
         assert!(matches!(Cipher::default().unpack(PLACE, &packed), Err(ArchiveError::Damaged { .. })));
+    }
+
+    #[test]
+    fn with_a_key_what_anybody_could_write_is_refused() {
+        let forged = Cipher::default().pack(PLACE, b"content").expect("packed");
+        let cipher = Cipher::new(&[b"a secret of sixteen bytes"]);
+        assert!(matches!(cipher.unpack(PLACE, &forged), Err(ArchiveError::Unencrypted(_))));
+        assert_eq!(cipher.allowing_unencrypted(true).unpack(PLACE, &forged).expect("allowed"), b"content");
     }
 
     #[test]

@@ -23,6 +23,11 @@ pub enum ArchiveError {
     /// There is no key.
     #[error("{0} in the archive is encrypted: name the file with its key")]
     Encrypted(String),
+    /// There is a key, and this was written without one.
+    #[error(
+        "{0} in the archive is not encrypted, so it may be forged: if the archive got its key later, set --archive.allow-unencrypted"
+    )]
+    Unencrypted(String),
     /// The store does not answer, or refuses. It may work later.
     #[error("cannot {doing} in the archive")]
     Unavailable {

@@ -62,6 +62,9 @@ pub(crate) struct Verify {
     /// File with the secret of the archive, as in --archive.key-file.
     #[arg(long, value_name = "FILE")]
     archive_key_file: Option<PathBuf>,
+    /// Also read objects from before the archive got its key.
+    #[arg(long = "archive.allow-unencrypted")]
+    allows_unencrypted: bool,
 }
 
 #[derive(Args)]
@@ -242,7 +245,7 @@ async fn verify(api: &Api, args: &Verify, output: Output) -> anyhow::Result<Exit
     };
     let secrets = args.archive_key_file.as_deref().map(read_secrets).transpose()?.unwrap_or_default();
     let secrets: Vec<&[u8]> = secrets.iter().map(Vec::as_slice).collect();
-    let bucket = Bucket::open(&url, Cipher::new(&secrets))?;
+    let bucket = Bucket::open(&url, Cipher::new(&secrets).allowing_unencrypted(args.allows_unencrypted))?;
     let shards = bucket.list("shards").await?;
     let shard_of = |name: &str| name.split('/').nth(1)?.parse().ok().map(ShardId);
     let mut shards: Vec<ShardId> = shards.iter().filter_map(|found| shard_of(&found.name)).collect();

@@ -6,7 +6,8 @@ use saturn_archive::{Bucket, Cipher};
 use saturn_cluster::{SecretFile, Secrets};
 
 use super::settings::{
-    ARCHIVE_CACHE, ARCHIVE_KEY_FILE, ARCHIVE_RELEASE_ABOVE, ARCHIVE_RETENTION, ARCHIVE_URL,
+    ARCHIVE_ALLOW_UNENCRYPTED, ARCHIVE_CACHE, ARCHIVE_KEY_FILE, ARCHIVE_RELEASE_ABOVE, ARCHIVE_RETENTION,
+    ARCHIVE_URL,
 };
 use super::value::Value;
 use super::{ConfigError, Given};
@@ -19,6 +20,7 @@ pub(crate) struct ArchiveConfig {
     /// Without secrets: these come from the environment.
     pub(crate) url: String,
     secrets: Option<Secrets>,
+    allows_unencrypted: bool,
     /// How long it keeps samples; `None`: for ever.
     pub(crate) kept: Option<Duration>,
     /// Size of the cache on disk.
@@ -44,6 +46,7 @@ impl ArchiveConfig {
         let config = Self {
             url: url.text.clone(),
             secrets: given.set(ARCHIVE_KEY_FILE).map(read_secrets).transpose()?,
+            allows_unencrypted: given.value(ARCHIVE_ALLOW_UNENCRYPTED).switch()?,
             kept: given.value(ARCHIVE_RETENTION).kept()?,
             cache_bytes: given.value(ARCHIVE_CACHE).integer::<u64>()? * MIB,
             release_above_percent: given.value(ARCHIVE_RELEASE_ABOVE).integer()?,
@@ -55,7 +58,8 @@ impl ArchiveConfig {
     /// Sends nothing yet.
     pub(crate) fn open(&self) -> Result<Bucket, String> {
         let secrets = self.secrets.as_ref().map(Secrets::expose).unwrap_or_default();
-        Bucket::open(&self.url, Cipher::new(&secrets)).map_err(|error| format!("--{ARCHIVE_URL}: {error}"))
+        Bucket::open(&self.url, Cipher::new(&secrets).allowing_unencrypted(self.allows_unencrypted))
+            .map_err(|error| format!("--{ARCHIVE_URL}: {error}"))
     }
 }
 

@@ -66,6 +66,7 @@ pub(super) const ALERTING_EVALUATIONS: &str = "alerting.evaluations";
 pub(super) const ALERTING_PRIVATE_NETWORKS: &str = "alerting.private-networks";
 pub(super) const ARCHIVE_URL: &str = "archive.url";
 pub(super) const ARCHIVE_KEY_FILE: &str = "archive.key-file";
+pub(super) const ARCHIVE_ALLOW_UNENCRYPTED: &str = "archive.allow-unencrypted";
 pub(super) const ARCHIVE_RETENTION: &str = "archive.retention";
 pub(super) const ARCHIVE_CACHE: &str = "archive.cache";
 pub(super) const ARCHIVE_RELEASE_ABOVE: &str = "archive.release-above";
@@ -590,6 +591,15 @@ pub(super) const SETTINGS: &[Setting] = &[
         default: "",
         help: "File with a secret from which the key for the archive follows, the same on every node. A second line is the secret \
              before. Unset: the archive is not encrypted.",
+    },
+    Setting {
+        flag: ARCHIVE_ALLOW_UNENCRYPTED,
+        kind: Kind::Switch,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "false",
+        help: "Also read objects from before the archive got its key. Whoever can write to the store can forge those.",
     },
     Setting {
         flag: ARCHIVE_RETENTION,
