@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { parseDuration, parseTime } from '../time.svelte';
-import { heatOfBuckets, shortNames, summary, toColumns } from './series';
+import { alone, heatOfBuckets, shortNames, summary, toColumns } from './series';
 import { formatValue, unitOf } from './units';
 
 it('numbers are written as people read them', () => {
@@ -79,4 +79,8 @@ it('buckets count what is in them, not what is below', () => {
       [2, 3],
     ],
   });
+});
+
+it('values without a neighbour are found', () => {
+  expect(alone([0, null, 1, 2, null, null, 5])).toEqual([0, 6]);
 });

@@ -2,7 +2,7 @@
 import uPlot from 'uplot';
 import type { Range } from '../time.svelte';
 import { colourOf, dashOf, inks } from './colours';
-import type { Column, Columns } from './series';
+import { alone, type Column, type Columns } from './series';
 import { formatValue } from './units';
 
 export interface ColumnLook {
@@ -111,6 +111,10 @@ function pathsOf(shape: ColumnLook['shape']): uPlot.Series.PathBuilder | undefin
   if (shape === 'steps') return uPlot.paths.stepped?.({ align: 1 });
   return shape === 'points' ? () => null : undefined;
 }
+
+/** Which values get a dot: all, or those that would be invisible without. */
+const dots: uPlot.Series.Points.Filter = (plot, column, areAllShown) =>
+  areAllShown ? null : alone(plot.data[column] ?? []);
 
 /** Lines across, lines for what happened, and stripes where samples may be missing. */
 function drawMarks(plot: uPlot, look: Look): void {
@@ -247,7 +251,12 @@ export function plotOptions(
               .padStart(2, '0')
           : undefined,
         paths: pathsOf(shape),
-        points: { show: shape === 'points' ? true : undefined, size: 5, fill: colour },
+        points: {
+          show: shape === 'points' ? true : undefined,
+          filter: shape === 'bars' ? undefined : dots,
+          size: 5,
+          fill: colour,
+        },
       })),
     ],
     hooks: {

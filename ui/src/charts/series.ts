@@ -153,3 +153,11 @@ export function heatOfHistograms(series: Series[], start: number, end: number, s
   bounds = groups.map((group) => group.at(-1) ?? 0);
   return { times, bounds, counts };
 }
+
+/** Where values have no neighbour. A line does not show these. */
+export function alone(values: ArrayLike<number | null | undefined>): number[] {
+  const has = (at: number) => typeof values[at] === 'number';
+  const places = [];
+  for (let at = 0; at < values.length; at++) if (has(at) && !has(at - 1) && !has(at + 1)) places.push(at);
+  return places;
+}
