@@ -45,10 +45,10 @@ pub(crate) struct About {
 }
 
 impl Operator {
-    /// Everything that this process counts, as OpenMetrics text.
-    fn counted(&self) -> Result<String, ApiError> {
+    /// Everything that this process counts, in one of the text formats.
+    fn counted(&self, encode: fn(&mut String, &Registry) -> std::fmt::Result) -> Result<String, ApiError> {
         let mut text = String::new();
-        let encoded = prometheus_client::encoding::text::encode(&mut text, &self.registry.lock());
+        let encoded = encode(&mut text, &self.registry.lock());
         encoded.map_err(|error| ApiError::internal(format!("cannot encode the metrics: {error}")))?;
         Ok(text)
     }

@@ -7,6 +7,7 @@ use axum::extract::State;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use prometheus_client::encoding::{prometheus_text, text};
 use saturn_cluster::clock;
 use saturn_model::{MatchOp, Matcher};
 use saturn_proto::report::NodeReport;
@@ -63,7 +64,7 @@ pub(crate) async fn self_metrics(
     let pattern = params.get("metric_name_pattern").unwrap_or(".*");
     let pattern = Matcher::new("name", MatchOp::Regex, pattern);
     let pattern = pattern.map_err(|error| ApiError::parameter("metric_name_pattern", &error.to_string()))?;
-    let text = exposition::classic(&operator.counted()?);
+    let text = operator.counted(prometheus_text::encode)?;
     Ok(success_of(&exposition::families(&text, |name| pattern.matches(name)), &Warnings::default()))
 }
 
@@ -73,12 +74,11 @@ pub(crate) async fn metrics(
     State(operator): State<Operator>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let text = operator.counted()?;
     let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
     let (content_type, text) = if accepted.contains("application/openmetrics-text") {
-        ("application/openmetrics-text; version=1.0.0; charset=utf-8", text)
+        ("application/openmetrics-text; version=1.0.0; charset=utf-8", operator.counted(text::encode)?)
     } else {
-        ("text/plain; version=0.0.4; charset=utf-8", exposition::classic(&text))
+        ("text/plain; version=0.0.4; charset=utf-8", operator.counted(prometheus_text::encode)?)
     };
     Ok(([(CONTENT_TYPE, content_type)], text).into_response())
 }

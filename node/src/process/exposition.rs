@@ -1,39 +1,7 @@
-//! Prometheus's text formats, as far as this program needs them for its own metrics.
-
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
+//! The node's own metrics as JSON.
 
 use saturn_proto::prometheus::exposition::Line;
 use serde_json::{Value, json};
-
-/// OpenMetrics in the older text format. There, help and type belong to the name with its suffix.
-pub(crate) fn classic(open_metrics: &str) -> String {
-    let types = open_metrics.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let kinds: BTreeMap<&str, &str> = types.filter_map(|text| text.split_once(' ')).collect();
-    let mut text = String::with_capacity(open_metrics.len());
-    for line in open_metrics.lines() {
-        let words: Vec<&str> = line.splitn(4, ' ').collect();
-        // Writing to a string does not fail.
-        let _ = match words[..] {
-            ["#", keyword @ ("HELP" | "TYPE"), name, rest] => {
-                let suffix = match kinds.get(name) {
-                    Some(&"counter") => "_total",
-                    Some(&"info") => "_info",
-                    _ => "",
-                };
-                let rest = match (keyword, rest) {
-                    ("TYPE", "info") => "gauge",
-                    ("TYPE", "unknown") => "untyped",
-                    _ => rest,
-                };
-                writeln!(text, "# {keyword} {name}{suffix} {rest}")
-            }
-            ["#", ..] => Ok(()),
-            _ => writeln!(text, "{line}"),
-        };
-    }
-    text
-}
 
 /// An exposition in the older text format as JSON, in the form that Prometheus's clients have for its own metrics. `is_wanted`: by name.
 pub(crate) fn families(classic: &str, is_wanted: impl Fn(&str) -> bool) -> Vec<Value> {
@@ -94,15 +62,6 @@ fn put_metric(family: &mut Value, line: &Line) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn open_metrics_are_also_given_in_the_older_format() {
-        let open_metrics = "# HELP a Things.\n# TYPE a counter\na_total 1\n# HELP b Version.\n# TYPE b info\n\
-                            b_info{v=\"1\"} 1\n# TYPE c_seconds gauge\n# UNIT c_seconds seconds\nc_seconds 2\n# EOF\n";
-        let expected = "# HELP a_total Things.\n# TYPE a_total counter\na_total 1\n# HELP b_info Version.\n\
-                        # TYPE b_info gauge\nb_info{v=\"1\"} 1\n# TYPE c_seconds gauge\nc_seconds 2\n";
-        assert_eq!(classic(open_metrics), expected);
-    }
 
     #[test]
     fn families_are_json_for_clients_of_prometheus() {
