@@ -5,7 +5,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// A counter with one label of a closed set of values.
+/// A counter with one label of a closed set of values. Below each enum are its values, in its order.
 type Labelled = Family<[(&'static str, &'static str); 1], Counter>;
 
 /// How a write ended.
@@ -14,6 +14,8 @@ pub(crate) enum WriteOutcome {
     Acked,
     NoQuorum,
 }
+
+const WRITE_OUTCOMES: [&str; 2] = ["acked", "no_quorum"];
 
 /// Why a replica did not store what it was sent.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +30,9 @@ pub(crate) enum AppendErrorKind {
     TooManySeries,
 }
 
+const APPEND_ERROR_KINDS: [&str; 8] =
+    ["unreachable", "timeout", "overloaded", "failed", "stale", "behind", "not_owner", "too_many_series"];
+
 /// Why a request to a replica was abandoned after its write had been answered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BackgroundDrop {
@@ -36,6 +41,8 @@ pub(crate) enum BackgroundDrop {
     /// The replica took too long.
     Timeout,
 }
+
+const BACKGROUND_DROPS: [&str; 2] = ["budget", "timeout"];
 
 /// Counters end in `_total` in the exposition; the client library adds that.
 #[derive(Debug, Default)]
@@ -90,36 +97,26 @@ impl Metrics {
         registry.register(name("write_duration_seconds"), help, metrics.write_duration.0.clone());
         let help = "Duration of reads, until the replicas answered; without merging";
         registry.register(name("read_duration_seconds"), help, metrics.read_duration.0.clone());
+        // `increase` misses the first event of a counter that was not 0 before.
+        for (family, label, values) in [
+            (&metrics.writes, "outcome", &WRITE_OUTCOMES[..]),
+            (&metrics.append_errors, "kind", &APPEND_ERROR_KINDS),
+            (&metrics.background_drops, "reason", &BACKGROUND_DROPS),
+        ] {
+            values.iter().for_each(|value| drop(family.get_or_create(&[(label, *value)])));
+        }
         metrics
     }
 
     pub(crate) fn write(&self, outcome: WriteOutcome) {
-        let outcome = match outcome {
-            WriteOutcome::Acked => "acked",
-            WriteOutcome::NoQuorum => "no_quorum",
-        };
-        self.writes.get_or_create(&[("outcome", outcome)]).inc();
+        self.writes.get_or_create(&[("outcome", WRITE_OUTCOMES[outcome as usize])]).inc();
     }
 
     pub(crate) fn append_error(&self, kind: AppendErrorKind) {
-        let kind = match kind {
-            AppendErrorKind::Unreachable => "unreachable",
-            AppendErrorKind::Timeout => "timeout",
-            AppendErrorKind::Overloaded => "overloaded",
-            AppendErrorKind::Failed => "failed",
-            AppendErrorKind::Stale => "stale",
-            AppendErrorKind::Behind => "behind",
-            AppendErrorKind::NotOwner => "not_owner",
-            AppendErrorKind::TooManySeries => "too_many_series",
-        };
-        self.append_errors.get_or_create(&[("kind", kind)]).inc();
+        self.append_errors.get_or_create(&[("kind", APPEND_ERROR_KINDS[kind as usize])]).inc();
     }
 
     pub(crate) fn background_drop(&self, reason: BackgroundDrop) {
-        let reason = match reason {
-            BackgroundDrop::Budget => "budget",
-            BackgroundDrop::Timeout => "timeout",
-        };
-        self.background_drops.get_or_create(&[("reason", reason)]).inc();
+        self.background_drops.get_or_create(&[("reason", BACKGROUND_DROPS[reason as usize])]).inc();
     }
 }

@@ -91,9 +91,12 @@ impl AlertingMetrics {
     /// A group of so many rules was evaluated, of which so many failed or had no complete answer.
     pub(super) fn evaluated(&self, tenant: &TenantId, rules: (usize, usize, usize), seconds: f64) {
         let (all, failed, incomplete) = rules;
-        for (family, count) in
-            [(&self.evaluations, all), (&self.failures, failed), (&self.incomplete, incomplete)]
-        {
+        for (family, count) in [
+            (&self.evaluations, all),
+            (&self.failures, failed),
+            (&self.incomplete, incomplete),
+            (&self.caught_up, 0),
+        ] {
             family.get_or_create(&of(tenant)).inc_by(count as u64);
         }
         self.groups.observe(seconds);
