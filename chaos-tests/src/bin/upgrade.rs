@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
     Cluster, ClusterOptions, Endpoint, Outcome, Reader, Tolerance, Writer, WriterOptions, eventually, now_ms,
 };
@@ -17,11 +18,32 @@ const ACKED: (usize, Duration) = (2000, Duration::from_secs(60));
 /// How soon all speak the new level of metadata.
 const SPEAK_WITHIN: Duration = Duration::from_secs(30);
 
+/// Gives the old version samples of three days ago, and has it write them into its table files. Returns their last time.
+async fn store_history(endpoint: &Endpoint) -> Result<i64> {
+    let end = now_ms() - 3 * 86_400_000;
+    let samples: Vec<_> =
+        (-5000..=0).map(|step: i32| (end + i64::from(step) * 15_000, f64::from(step).sin())).collect();
+    let series = ["history", "gone"].map(|name| Series::new(&[("__name__", name)], &samples));
+    ensure!(endpoint.write(&series).await?.status == 204, "the old version takes no samples");
+    // A deletion that finds something flushes.
+    let deleted =
+        endpoint.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "gone".to_owned())]).await?;
+    ensure!(deleted.status == 204, "{deleted:?}");
+    Ok(end)
+}
+
+async fn read_history(endpoint: &Endpoint, end: i64) -> Result<String> {
+    let answer = endpoint.query(r#"{__name__=~"history|gone"}[1d]"#, end).await?.complete()?;
+    ensure!(answer.series().len() == 1, "the history is missing, or what was deleted is back");
+    Ok(answer.series()[0].to_string())
+}
+
 #[tokio::main]
 async fn main() -> Result<()> {
     let old = PathBuf::from(std::env::args().nth(1).context("usage: upgrade OLD-SATURN-BINARY")?);
     ensure!(old.is_file(), "{} is no file: it must be the server of the older version", old.display());
-    let mut cluster = Cluster::new(ClusterOptions { nodes: 3, ..ClusterOptions::default() })?;
+    let extra_args = vec!["--web.enable-admin-api".to_owned()];
+    let mut cluster = Cluster::new(ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() })?;
     cluster.tolerate(Tolerance::Warnings);
     for index in 0..3 {
         cluster.set_binary(index, Some(&old));
@@ -29,6 +51,8 @@ async fn main() -> Result<()> {
     }
     cluster.wait_ready().await?;
     let targets: Vec<Endpoint> = (0..3).map(|index| cluster.endpoint(index, TENANT)).collect();
+    let end = store_history(&targets[0]).await?;
+    let before = read_history(&targets[0], end).await?;
     let options =
         WriterOptions { number: 1, lanes: 40, targets: targets.clone(), retries: 40, pause: Writer::PAUSE };
     let writer = Writer::start(options);
@@ -71,8 +95,12 @@ async fn main() -> Result<()> {
     );
     ensure!(failed == 0, "{failed} writes failed for good");
     for index in 0..3 {
+        ensure!(
+            read_history(&cluster.endpoint(index, TENANT), end).await? == before,
+            "the history has changed"
+        );
         history.check(&cluster.endpoint(index, TENANT)).await?;
     }
-    println!("none of them is missing at any node");
+    println!("none of them is missing at any node, and the history is the same");
     cluster.finish().await
 }
