@@ -158,6 +158,10 @@ bench-agent: build test-deps ## CPU and memory of the agent, beside vmagent and 
 	cargo build --locked --release --package saturn-benches --bin agent
 	ulimit -n hard; SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/agent $(BENCH_FLAGS)
 
+.PHONY: agent-layout
+agent-layout: build ## list anew which of the agent's functions lie side by side; needs valgrind, as root
+	agent/layout.sh bin > bin/layout.ld && mv bin/layout.ld agent/
+
 .PHONY: bench-senders
 bench-senders: build ## CPU of a sample in each protocol, beside remote-write 1.0
 	cargo build --locked --release --package saturn-benches --bin senders
