@@ -78,7 +78,14 @@ export default defineConfig({
   // Pages also work below a path of a proxy.
   base: './',
   plugins: [svelte(), budget(), brotli()],
-  build: { outDir: 'dist/pages', emptyOutDir: true, assetsDir: 'ui', assetsInlineLimit: 0, target: 'es2022' },
+  build: {
+    outDir: 'dist/pages',
+    emptyOutDir: true,
+    assetsDir: 'ui',
+    assetsInlineLimit: 0,
+    target: 'es2022',
+    license: { fileName: 'ui/licences.txt' },
+  },
   server: { proxy: { '^/(api|am|config|demo|-)/': 'http://127.0.0.1:9090' } },
   test: { environment: 'happy-dom', include: ['src/**/*.test.ts'] },
 });

@@ -8,6 +8,8 @@ context=$(mktemp --directory)
 trap 'rm -rf "$context"' EXIT
 mkdir "$context/data"
 "$here/rootfs.sh" "$here/../../bin" "$context/rootfs"
+cp "$here/../../LICENSE" "$context/rootfs"
+(cd "$here" && cargo xtask licences) >"$context/rootfs/THIRD-PARTY.txt"
 for tool in docker podman buildah; do
     # The docker command may be there without its server.
     if "$tool" info >/dev/null 2>&1; then

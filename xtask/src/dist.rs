@@ -3,21 +3,26 @@
 //! The archive holds what a host needs, and the two Debian packages hold the same. The debug information is in an archive of
 //! its own: with it, a backtrace, `perf` and `gdb` name the lines of the source.
 
+pub(crate) mod licences;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
+use crate::shell::run;
+
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const PROGRAMS: [&str; 3] = ["saturn", "saturnctl", "saturn-agent"];
 /// What the archive holds besides the programs: what an installation needs, and what there is to read.
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "deploy/systemd/saturn.service",
     "deploy/systemd/saturn.yml",
     "deploy/systemd/saturn-agent.service",
     "deploy/systemd/agent.yml",
     "deploy/alerts",
+    "deploy/dashboards",
     "LICENSE",
     "README.md",
     "CHANGELOG.md",
@@ -54,13 +59,15 @@ pub(crate) fn write(root: &Path, binaries: &Path, out: &Path) -> Result<()> {
         split(&binaries.join(program), &release.join(program), &debug.join(&name))?;
     }
     for file in FILES {
-        run(Command::new("cp").arg("-r").arg(root.join(file)).arg(&release))?;
+        run(Command::new("cp").arg("-rL").arg(root.join(file)).arg(&release))?;
     }
+    fs::write(release.join("THIRD-PARTY.txt"), licences::collect(root)?)?;
     archive(&work, &name, &out.join(format!("{name}.tar.gz")))?;
     archive(&debug, &name, &out.join(format!("{name}-debug.tar.gz")))?;
     debian_package(root, &release, out)?;
     fs::copy(root.join("deploy/compose/compose.yaml"), out.join("compose.yaml"))?;
     fs::write(out.join("saturn.yaml"), manifests(root)?)?;
+    run(Command::new(helm()?).arg("package").arg(root.join("deploy/helm/saturn")).current_dir(out))?;
     fs::remove_dir_all(&work)?;
     let sums = run(Command::new("sh").args(["-c", "sha256sum *"]).current_dir(out))?;
     fs::write(out.join("SHA256SUMS"), sums)?;
@@ -152,14 +159,4 @@ fn helm() -> Result<PathBuf> {
             "helm is missing: run `xtask/install-deps.sh dist`, or see https://helm.sh/docs/intro/install"
         ),
     }
-}
-
-/// Runs a command; returns what it prints.
-fn run(command: &mut Command) -> Result<String> {
-    let program = command.get_program().display().to_string();
-    let output = command.output();
-    let output = output.with_context(|| format!("cannot run {program}: run `xtask/install-deps.sh dist`"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{program} failed: {}", said.trim());
-    Ok(String::from_utf8(output.stdout)?)
 }

@@ -1,10 +1,11 @@
 //! `cargo xtask <chore>`: repository chores. `tidy` checks what the compiler, clippy and rustfmt do not see; `rocksdb`
-//! compiles RocksDB for all builds on this machine; `dist` makes the packages of a release.
+//! compiles RocksDB for all builds on this machine; `dist` makes the packages of a release, and `licences` prints those of the libraries.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
 
 mod dist;
 mod rocksdb;
+mod shell;
 mod tidy;
 
 use std::path::{Path, PathBuf};
@@ -12,7 +13,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 
-const USAGE: &str = "usage: cargo xtask tidy | dist [BINARIES_DIR OUT_DIR] | rocksdb CACHE_DIR TARGET_DIR";
+const USAGE: &str =
+    "usage: cargo xtask tidy | dist [BINARIES_DIR OUT_DIR] | licences | rocksdb CACHE_DIR TARGET_DIR";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -20,6 +22,10 @@ fn main() -> ExitCode {
         ["tidy"] => tidy(),
         ["dist"] => dist("bin".as_ref(), "dist".as_ref()),
         ["dist", binaries, out] => dist(binaries.as_ref(), out.as_ref()),
+        ["licences"] => root().and_then(|root| dist::licences::collect(&root)).map(|text| {
+            print!("{text}");
+            ExitCode::SUCCESS
+        }),
         ["rocksdb", cache, target] => root()
             .and_then(|root| rocksdb::provide(&root, cache.as_ref(), target.as_ref()))
             .map(|()| ExitCode::SUCCESS),

@@ -38,6 +38,7 @@ process() { systemctl show --property=MainPID --value saturn; }
 
 dpkg --install /saturn.deb
 is inactive
+for library in '^tokio v' 'The LevelDB Authors' uplot; do zgrep -c "$library" /usr/share/doc/saturn/THIRD-PARTY.txt.gz; done
 systemctl enable --now saturn
 saturnctl doctor
 test "$(stat --format=%U /proc/$(process))" = saturn
