@@ -73,6 +73,15 @@ test: test-deps lint test-binaries ## what CI runs: format, lints, tidy, unit an
 test-binaries: rocksdb
 	cargo build --locked --workspace --all-targets
 
+.PHONY: reference
+reference: test-deps test-binaries ## write docs/reference/ anew from the code; `make test` compares them
+	UPDATE_EXPECT=1 cargo nextest run --locked --workspace -E 'test(the_reference_has)'
+
+.PHONY: docs
+docs: ## the documents as a site, in ./site/
+	@command -v mdbook >/dev/null || cargo install --locked --version 0.5.2 mdbook
+	mdbook build
+
 # Rows of faults as they happen to operators, in a network and on disks of their own: 15 minutes.
 .PHONY: faults
 faults: build test-deps ## what faults cost a cluster under load, into docs/reliability.md, as root (SEED=n)

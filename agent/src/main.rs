@@ -202,3 +202,34 @@ fn main() -> ExitCode {
         ExitCode::FAILURE
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    #[test]
+    fn the_reference_has_every_command() {
+        let mut agent = super::Cli::command();
+        let mut page = format!(
+            "<!-- Written by `make reference`. -->\n# Commands of saturn-agent\n\n```text\n{}```\n",
+            agent.render_help()
+        );
+        for command in super::Cli::command().get_subcommands() {
+            let name = format!("saturn-agent {}", command.get_name());
+            page +=
+                &format!("\n## {name}\n\n```text\n{}```\n", command.clone().bin_name(&name).render_help());
+        }
+        expect_test::expect_file!["../../docs/reference/saturn-agent.md"].assert_eq(&page);
+    }
+
+    #[test]
+    fn the_page_of_the_configuration_has_every_key() {
+        let page = std::fs::read_to_string("../docs/agent/configuration.md").expect("the page");
+        let (_, fields) =
+            include_str!("config/agent.rs").split_once("struct Settings {").expect("the section");
+        let fields = fields.lines().take_while(|line| !line.contains("flatten"));
+        for (key, _) in fields.filter_map(|line| line.trim().strip_prefix("pub(crate) ")?.split_once(':')) {
+            assert!(page.contains(&format!("`{key}`")), "docs/agent/configuration.md lacks {key}");
+        }
+    }
+}

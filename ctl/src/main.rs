@@ -307,6 +307,26 @@ mod tests {
         }
     }
 
+    /// The help of a command and of all below it. Only the first shows the flags that all have.
+    fn help(path: &str, command: &clap::Command) -> String {
+        let mut alone = command.clone().bin_name(path).mut_args(|arg| arg.hide_env_values(true));
+        let own = format!(
+            "\n{} {path}\n\n```text\n{}```\n",
+            "#".repeat(path.split(' ').count().max(2)),
+            alone.render_help()
+        );
+        command
+            .get_subcommands()
+            .fold(own, |text, child| text + &help(&format!("{path} {}", child.get_name()), child))
+    }
+
+    #[test]
+    fn the_reference_has_every_command() {
+        let head = "<!-- Written by `make reference`. -->\n# Commands of saturnctl\n\n[By task, with examples](../saturnctl.md).\n";
+        expect_test::expect_file!["../../docs/reference/saturnctl.md"]
+            .assert_eq(&(head.to_owned() + &help("saturnctl", &Cli::command())));
+    }
+
     /// A value's name says what to type, and the same name means the same everywhere.
     #[test]
     fn values_of_flags_have_names_that_are_known() {

@@ -121,9 +121,11 @@ fn api(Endpoints { access, ingest, queries, alerting, operator }: Endpoints) -> 
     ]
 }
 
-/// The paths and their rights, as the documentation has them.
+/// The paths with their methods and rights, as rows for the reference.
 #[cfg(test)]
-pub(crate) fn table(endpoints: Endpoints) -> String {
+pub(crate) async fn table(endpoints: Endpoints) -> String {
+    use tower::ServiceExt as _;
+
     let mut rows = std::collections::BTreeSet::new();
     for (right, routes) in pages(&endpoints).into_iter().chain(api(endpoints)) {
         let needs = match right {
@@ -133,14 +135,19 @@ pub(crate) fn table(endpoints: Endpoints) -> String {
             Right::Operate => "the cluster secret, or `admin` for all tenants".to_owned(),
         };
         // A router shows its paths only in its debug form.
-        let routes = format!("{routes:?}");
-        // Each has a fallback at `/`, where only the pages have an answer of their own.
-        let is_own = |path: &&str| match *path {
-            "/" => right == Right::Nothing,
-            path => path.starts_with('/') && !path.contains("fallback"),
-        };
-        let paths = routes.split('"').filter(is_own);
-        rows.extend(paths.map(|path| format!("| `{path}` | {needs} |\n")));
+        let shown = format!("{routes:?}");
+        let routes = routes.layer(middleware::from_fn(async |_: Request, _: Next| "no handler runs"));
+        for path in shown.split('"').filter(|path| path.starts_with('/')) {
+            // It names its methods when it refuses another.
+            let request = Request::trace(path.replace(['{', '}', '*'], "")).body(axum::body::Body::empty());
+            let Ok(answer) = routes.clone().oneshot(request.expect("valid")).await;
+            if let Some(methods) = answer.headers().get("allow").and_then(|methods| methods.to_str().ok()) {
+                rows.insert(format!(
+                    "| `{path}` | {} | {needs} |\n",
+                    methods.replace(",HEAD", "").replace(',', ", ")
+                ));
+            }
+        }
     }
-    format!("| endpoint | needs |\n|---|---|\n{}", rows.into_iter().collect::<String>())
+    rows.into_iter().collect()
 }

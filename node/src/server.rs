@@ -580,7 +580,7 @@ mod tests {
 
     /// `chaos-tests/tests/it/access/isolation.rs` asks all of them, and takes the list from that page.
     #[test]
-    fn the_security_page_lists_every_endpoint_and_what_it_needs() {
+    fn the_reference_has_every_endpoint() {
         let folder = tempfile::tempdir().expect("a folder");
         let arguments = ["saturn".into(), "--data-dir".into(), folder.path().as_os_str().to_owned()];
         let matches = crate::config::command().try_get_matches_from(arguments).expect("valid");
@@ -597,25 +597,29 @@ mod tests {
         let reading: (Box<ReadSettings>, _) = (Box::new(move || Ok(again.clone())), log_level);
         let reloader = Arc::new(Reloader::new(config.clone(), reading, door, &mut registry));
         let work = tokio::runtime::Runtime::new().expect("threads");
-        let table = http::table(node.endpoints(&config, &reloader, work.handle()).expect("valid"));
-        let path = "../docs/security.md";
-        let page = std::fs::read_to_string(path).expect(path);
-        assert!(page.contains(&table), "docs/security.md must contain this table:\n{table}");
+        let rows =
+            work.block_on(http::table(node.endpoints(&config, &reloader, work.handle()).expect("valid")));
+        expect_test::expect_file!["../../docs/reference/endpoints.md"].assert_eq(&format!(
+            "<!-- Written by `make reference`. -->
+# Endpoints
+
+[HTTP API](../api.md) says what they do, and [security](../security.md#api-keys) what the scopes are. All but the pages for browsers, `/metrics` and those below `/-/` also exist below
+`/t/TENANT`, `/prometheus` and `/api/prom`.
+
+| endpoint | methods | needs |
+|---|---|---|
+{rows}"));
     }
 
     #[test]
     fn the_tests_that_the_security_page_names_exist() {
-        let docs = Path::new("../docs");
-        let page = std::fs::read_to_string(docs.join("security.md")).expect("the page");
-        let links = page.split("](").zip(page.split("](").skip(1));
-        let links = links.filter_map(|(before, after)| {
-            let (_, name) = before.rsplit_once('[')?;
-            let (file, _) = after.split_once(')')?;
-            file.ends_with(".rs").then_some((name, file))
-        });
+        let page = std::fs::read_to_string("../docs/security.md").expect("the page");
+        let spans: Vec<&str> = page.split('`').collect();
+        let links =
+            spans.windows(3).filter(|spans| spans[2].ends_with(".rs")).map(|spans| (spans[0], spans[2]));
         let mut count = 0;
         for (name, file) in links {
-            let source = std::fs::read_to_string(docs.join(file)).expect(file);
+            let source = std::fs::read_to_string(Path::new("..").join(file)).expect(file);
             assert!(source.contains(&format!("fn {name}(")), "{file} has no test {name}");
             count += 1;
         }

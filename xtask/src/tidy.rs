@@ -4,7 +4,7 @@
 //! * [`circles`]: no two modules of a crate import each other.
 //! * [`edges`]: which crate may depend on which, and where an outside crate is at home.
 //! * [`sources`]: what every file must and must not contain, and how long it may be.
-//! * [`doc_paths`]: a path that a document names exists.
+//! * [`doc_paths`]: a path that a document names exists, and no link is dead.
 //!
 //! Each check is a function from text to findings, so that its tests need no repository.
 
@@ -14,7 +14,7 @@ mod doc_paths;
 mod edges;
 mod sources;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::process::Command;
@@ -51,6 +51,7 @@ pub(crate) fn run(root: &Path) -> Result<(usize, Vec<Finding>)> {
     let mut ratchet = sources::Ratchet::parse(OVERSIZED, &oversized);
     let mut findings = edges::check(root)?;
     let (mut checked_files, mut crates) = (0, circles::Crates::default());
+    let mut documents = BTreeMap::new();
     for path in &paths {
         let bytes = std::fs::read(root.join(path)).with_context(|| path.clone())?;
         let Ok(text) = String::from_utf8(bytes) else { continue };
@@ -58,9 +59,10 @@ pub(crate) fn run(root: &Path) -> Result<(usize, Vec<Finding>)> {
         findings.extend(sources::check(path, &text, &mut ratchet));
         crates.add(path, &text);
         if path.ends_with(".md") {
-            findings.extend(doc_paths::check(path, &text, &paths));
+            documents.insert(path.as_str(), text);
         }
     }
+    findings.extend(doc_paths::check(&documents, &paths));
     findings.extend(ratchet.leftovers());
     findings.extend(chart::check(root)?);
     findings.extend(crates.check());

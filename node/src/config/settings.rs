@@ -1,13 +1,10 @@
 //! The one table of the server's settings. Flags, environment variables, YAML keys, their help and the
-//! table in `docs/configuration.md` are all made from it.
+//! table in `docs/reference/settings.md` are all made from it.
 //!
 //! A setting has one name, its flag's. The YAML path and the environment variable follow from it:
 //! `--cluster.replication-factor`, `cluster.replication_factor`, `SATURN_CLUSTER_REPLICATION_FACTOR`.
 
 mod setting;
-
-#[cfg(test)]
-use std::fmt::Write as _;
 
 pub(crate) use setting::{CONFIG_FILE, Kind, Setting};
 
@@ -678,37 +675,6 @@ pub(super) const SETTINGS: &[Setting] = &[
 /// The row of `flag`.
 pub(super) fn named(flag: &str) -> &'static Setting {
     SETTINGS.iter().find(|setting| setting.flag == flag).expect("the constants above are rows of the table")
-}
-
-/// The table of `docs/configuration.md`.
-#[cfg(test)]
-pub(super) fn markdown_table() -> String {
-    let mut table = String::from(
-        "| flag | YAML key | environment | unit | min | max | default | what it does |\n|---|---|---|---|---|---|---|---|\n",
-    );
-    for setting in SETTINGS {
-        let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
-        let bound = |value: u64| if setting.unit.is_empty() { String::new() } else { value.to_string() };
-        let words = match setting.kind {
-            Kind::Choice(words) => format!(" One of `{}`.", words.join("`, `")),
-            _ => String::new(),
-        };
-        let yaml = setting.yaml_path().unwrap_or_default();
-        writeln!(
-            table,
-            "| `--{}` | {} | `{}` | {} | {} | {} | {} | {}{words} |",
-            setting.flag,
-            code(&yaml),
-            setting.env(),
-            setting.unit,
-            bound(setting.min),
-            bound(setting.max),
-            code(setting.default),
-            setting.help,
-        )
-        .expect("writing to a string does not fail");
-    }
-    table
 }
 
 #[cfg(test)]

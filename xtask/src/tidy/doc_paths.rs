@@ -1,56 +1,88 @@
-//! A path that a document names exists.
+//! A path that a document names exists, and so does the heading that it links to.
 //!
 //! Two things count as a path: the target of a relative link, and a span in backticks that looks like
 //! a file or folder of the repository. Placeholders (`docs/adr/NNNN-*.md`), things outside the
 //! repository (`./bin/saturn`, `data/LOCK`) and code blocks do not count.
+//!
+//! `docs/` is also a site: its table of contents has each page, and no link leaves it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use pulldown_cmark::{Event, Options, Parser, Tag};
 
 use super::Finding;
 
 /// Suffixes that make a span with a slash a source path wherever it begins.
 const SOURCE_SUFFIXES: &[&str] = &[".rs", ".toml", ".proto"];
 
-/// Checks the document `path`; `files` are the files of the repository.
-pub(super) fn check(path: &str, text: &str, files: &BTreeSet<String>) -> Vec<Finding> {
-    let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
+const SITE: &str = "docs/";
+const CONTENTS: &str = "docs/SUMMARY.md";
+
+/// Checks the texts of all documents, by their paths; `files` are the files of the repository.
+pub(super) fn check(documents: &BTreeMap<&str, String>, files: &BTreeSet<String>) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut in_code_block = false;
-    for (index, line) in text.lines().enumerate() {
-        if line.trim_start().starts_with("```") {
-            in_code_block = !in_code_block;
+    for (path, text) in documents {
+        let page = path.strip_prefix(SITE).filter(|_| *path != CONTENTS);
+        if page
+            .zip(documents.get(CONTENTS))
+            .is_some_and(|(page, contents)| !contents.contains(&format!("({page})")))
+        {
+            findings.push(Finding::new(path, 1, format!("{CONTENTS} lacks this page")));
         }
-        if in_code_block {
-            continue;
+        for (event, range) in Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter() {
+            let problem = match event {
+                Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. })
+                    if !dest_url.contains(':') =>
+                {
+                    follow(path, &dest_url, documents, files)
+                        .err()
+                        .map(|why| format!("link to {dest_url}: {why}"))
+                }
+                Event::Code(span) if looks_like_path(&span, files) => {
+                    let exists = ["", path].iter().any(|from| find(from, &span, files).is_some())
+                        || ends_a_path(&span, files);
+                    (!exists).then(|| format!("`{span}`: no such file or folder"))
+                }
+                _ => None,
+            };
+            findings.extend(
+                problem.map(|problem| Finding::new(path, text[..range.start].split('\n').count(), problem)),
+            );
         }
-        let links = link_targets(line).filter(|target| !exists(folder, target, files));
-        findings.extend(
-            links.map(|target| Finding::new(path, index + 1, format!("link to {target}: no such file"))),
-        );
-        let spans = backtick_spans(line).filter(|span| {
-            looks_like_path(span, files)
-                && !exists("", span, files)
-                && !exists(folder, span, files)
-                && !ends_a_path(span, files)
-        });
-        findings.extend(
-            spans.map(|span| Finding::new(path, index + 1, format!("`{span}`: no such file or folder"))),
-        );
     }
     findings
 }
 
-/// The relative targets of `[text](target)` in a line, without `#fragment`.
-fn link_targets(line: &str) -> impl Iterator<Item = &str> {
-    let targets = line.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
-    targets
-        .map(|(target, _)| target.split(['#', ' ']).next().unwrap_or_default())
-        .filter(|target| !target.is_empty() && !target.contains(':'))
+/// Why a link leads nowhere, if it does.
+fn follow(
+    from: &str,
+    link: &str,
+    documents: &BTreeMap<&str, String>,
+    files: &BTreeSet<String>,
+) -> Result<(), &'static str> {
+    let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+    let path =
+        if file.is_empty() { from.to_owned() } else { find(from, file, files).ok_or("no such file")? };
+    if from.starts_with(SITE) && !(path.starts_with(SITE) && files.contains(&path)) {
+        return Err("the site has no such page; name the path in backticks");
+    }
+    let has_heading = |text: &String| anchors(text).any(|anchor| anchor == heading);
+    if heading.is_empty() || documents.get(&*path).is_some_and(has_heading) {
+        Ok(())
+    } else {
+        Err("no such heading")
+    }
 }
 
-/// What stands between single backticks in a line.
-fn backtick_spans(line: &str) -> impl Iterator<Item = &str> {
-    line.split('`').skip(1).step_by(2)
+/// What GitHub and mdBook make of the headings.
+fn anchors(text: &str) -> impl Iterator<Item = String> {
+    let headings = Parser::new(text)
+        .into_offset_iter()
+        .filter(|(event, _)| matches!(event, Event::Start(Tag::Heading { .. })));
+    headings.map(|(_, range)| {
+        let words = text[range].trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        words.replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
+    })
 }
 
 /// Whether a span in backticks means a file or folder of the repository.
@@ -66,22 +98,19 @@ fn looks_like_path(span: &str, files: &BTreeSet<String>) -> bool {
     is_source || ((span.ends_with('/') || has_file_name) && is_folder(first, files))
 }
 
-/// Whether `target`, seen from `folder`, is a file or a folder that holds files.
-fn exists(folder: &str, target: &str, files: &BTreeSet<String>) -> bool {
-    let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
+/// The path of `target`, seen from the file `from`, if it is a file or a folder that holds files.
+fn find(from: &str, target: &str, files: &BTreeSet<String>) -> Option<String> {
+    let mut parts: Vec<&str> = from.split('/').collect();
+    parts.pop();
     for part in target.split('/') {
         match part {
             "" | "." => {}
-            ".." => {
-                if parts.pop().is_none() {
-                    return false;
-                }
-            }
+            ".." => _ = parts.pop()?,
             name => parts.push(name),
         }
     }
     let path = parts.join("/");
-    path.is_empty() || files.contains(&path) || is_folder(&path, files)
+    (path.is_empty() || files.contains(&path) || is_folder(&path, files)).then_some(path)
 }
 
 /// Whether a source file's path ends in `span`: within a paragraph about `node/`, `http/write.rs` will do.
@@ -103,13 +132,15 @@ mod tests {
         let files =
             ["README.md", "docs/glossary.md", "docs/adr/0001-first.md", "node/src/config.rs", "deploy/a.sh"];
         let files = files.iter().map(|&file| file.to_owned()).collect();
-        check(path, text, &files).iter().map(ToString::to_string).collect()
+        let documents = [("docs/glossary.md", "# Words, `all`".to_owned()), (path, text.to_owned())];
+        check(&documents.into(), &files).iter().map(ToString::to_string).collect()
     }
 
     #[test]
     fn links_are_followed_from_their_document() {
         assert!(
-            texts("docs/a.md", "[x](glossary.md#words), [y](../README.md), [z](adr/) [w](#here)").is_empty()
+            texts("README.md", "# Here\n[x](docs/glossary.md#words-all), [z](docs/adr/) [w](#here)")
+                .is_empty()
         );
         assert!(texts("README.md", "[x](https://example.org/a.md) [m](mailto:a@b.c)").is_empty());
         assert_eq!(
@@ -117,6 +148,12 @@ mod tests {
             ["docs/a.md:2: link to README.md: no such file"]
         );
         assert_eq!(texts("README.md", "[x](../outside.md)").len(), 1);
+    }
+
+    #[test]
+    fn the_site_has_no_dead_ends() {
+        assert_eq!(texts("docs/a.md", "[x](glossary.md#words) [y](../README.md) [z](adr/)").len(), 3);
+        assert_eq!(texts(CONTENTS, ""), ["docs/glossary.md:1: docs/SUMMARY.md lacks this page"]);
     }
 
     #[test]

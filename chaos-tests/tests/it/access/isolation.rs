@@ -10,7 +10,7 @@ use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
 use super::keys::{closed, create};
 
 /// The page that lists all endpoints: a test of the server compares it with the router.
-const PAGE: &str = "../docs/security.md";
+const PAGE: &str = "../docs/reference/endpoints.md";
 /// The other tenant, and what all of its series have in their names and labels.
 const OTHER: &str = "zebra";
 const EVERYTHING: &str = r#"{__name__=~".+"}"#;
@@ -32,7 +32,7 @@ const WAYS: [(&str, &str); 12] = [
 
 fn endpoints() -> Result<Vec<String>> {
     let page = std::fs::read_to_string(PAGE)?;
-    let (_, table) = page.split_once("| endpoint | needs |\n|---|---|\n").context("no table of endpoints")?;
+    let (_, table) = page.split_once("|---|---|---|\n").context("no table of endpoints")?;
     let rows = table.lines().take_while(|line| line.starts_with("| `/"));
     Ok(rows.filter_map(|row| Some(row.split('`').nth(1)?.to_owned())).collect())
 }

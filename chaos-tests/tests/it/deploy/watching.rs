@@ -111,6 +111,26 @@ fn missing(wanted: &BTreeSet<String>, exposition: &str) -> Vec<String> {
     wanted.iter().filter(|name| !present.contains(name.as_str())).cloned().collect()
 }
 
+/// The page with all metrics that nodes describe.
+fn reference(exposition: &str) -> String {
+    let said = |what: &str| -> BTreeMap<&str, &str> {
+        exposition.lines().filter_map(|line| line.strip_prefix(what)?.split_once(' ')).collect()
+    };
+    let (helps, kinds) = (said("# HELP "), said("# TYPE "));
+    let rows: String =
+        helps.iter().map(|(name, help)| format!("| `{name}` | {} | {help} |\n", kinds[name])).collect();
+    format!(
+        "<!-- Written by `make reference`. -->
+# Metrics
+
+A node answers with these at `/metrics`. Those about the archive, certificates, rules or a tenant appear once it has any.
+A node that reads [Kafka](../send/kafka.md) also tells its lag. [The agent](../agent/configuration.md#its-own-metrics) and [usage](../tenants.md#who-uses-how-much) have metrics of their own.
+
+| metric | type | what it says |
+|---|---|---|
+{rows}")
+}
+
 #[test]
 fn promtool_accepts_the_rules_and_their_tests() -> Result<()> {
     for (file, _) in RULES {
@@ -206,7 +226,7 @@ fn panels_are_explained_and_leave_no_gap() -> Result<()> {
 }
 
 #[tokio::test]
-async fn nodes_have_the_metrics_that_rules_and_panels_name() -> Result<()> {
+async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_metric() -> Result<()> {
     let mut cluster = Cluster::new(ClusterOptions { nodes: 3, ..ClusterOptions::default() })?;
     cluster.tolerate(Tolerance::Warnings);
     // Some metrics exist only where there are certificates, a file with users, or an archive.
@@ -225,6 +245,9 @@ async fn nodes_have_the_metrics_that_rules_and_panels_name() -> Result<()> {
 
     let mut queries: Vec<String> = panel_queries()?.into_iter().map(|(_, query)| query).collect();
     queries.extend(rules()?.iter().filter_map(|rule| rule["expr"].as_str().map(str::to_owned)));
+    // These appear a moment after the first rule, and the reference needs them.
+    queries
+        .push("saturn_rule_lag_seconds saturn_rule_catch_up_slots_total saturn_notifications_total".into());
     let wanted: BTreeSet<String> =
         queries.iter().flat_map(|query| metrics_in(query)).map(str::to_owned).collect();
     ensure!(wanted.len() > 30, "{wanted:?}");
@@ -240,7 +263,8 @@ async fn nodes_have_the_metrics_that_rules_and_panels_name() -> Result<()> {
     for _ in 0..15 {
         limited.get("/api/v1/labels", &[]).await?;
     }
-    let exposition = eventually("all metrics that rules and panels name", LIMIT, async || {
+    endpoint.write(&[Series::new(&[("__name__", "late")], &[(now_ms() - 40_000, 1.0)])]).await?;
+    let (exposition, all) = eventually("all metrics that rules and panels name", LIMIT, async || {
         // What is counted by result appears with the first result.
         let written = endpoint.write(&[Series::new(&[("__name__", "m")], &[(now_ms(), 1.0)])]).await?;
         ensure!(written.status == 204, "{written:?}");
@@ -253,9 +277,10 @@ async fn nodes_have_the_metrics_that_rules_and_panels_name() -> Result<()> {
         }
         let missing = missing(&wanted, &all);
         ensure!(missing.is_empty(), "nodes do not have {missing:?}");
-        Ok(Some(exposition))
+        Ok(Some((exposition, all)))
     })
     .await?;
+    expect_test::expect_file!["../../../../docs/reference/metrics.md"].assert_eq(&reference(&all));
 
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), &exposition)?;

@@ -48,7 +48,7 @@ fn pages() -> Result<String> {
     let mut sections = operating.split("\n## ");
     let demo =
         sections.find(|section| section.starts_with("Try it on the demo")).context("no such section")?;
-    Ok(readme + demo)
+    Ok(readme + &read("docs/start.md")? + demo)
 }
 
 /// All blocks as one script. Each writes to a file of its own, which is named by the block's number.

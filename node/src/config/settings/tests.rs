@@ -1,13 +1,53 @@
 //! The table is consistent, and in the documentation.
 
+use saturn_ring::{TENANT_SETTINGS, TenantSetting, Tenants};
+
 use super::*;
 
+fn row(setting: &Setting) -> String {
+    let Setting { flag, unit, min, max, default, help, .. } = setting;
+    let names = [Some(format!("--{flag}")), setting.yaml_path(), Some(setting.env())];
+    let names: Vec<String> = names.iter().flatten().map(|name| format!("`{name}`")).collect();
+    let default = if default.is_empty() { String::new() } else { format!("`{default}`") };
+    let values = match setting.kind {
+        Kind::Choice(words) => format!(" One of `{}`.", words.join("`, `")),
+        _ if unit.is_empty() => String::new(),
+        _ => format!(" From {min} to {max} {unit}."),
+    };
+    format!("| {} | {default} | {help}{values} |\n", names.join("<br>"))
+}
+
+fn row_of_tenants(setting: &TenantSetting) -> String {
+    let [default, min, max] =
+        [Tenants::default().value(None, setting), setting.min, setting.max].map(|value| setting.text(value));
+    format!("| `{}` | {default} | {min} | {max} | {} |\n", setting.name, setting.help)
+}
+
 #[test]
-fn the_documentation_holds_the_table() {
-    let path = "../docs/configuration.md";
-    let document = std::fs::read_to_string(path).expect(path);
-    let table = markdown_table();
-    assert!(document.contains(&table), "docs/configuration.md must contain this table:\n\n{table}");
+fn the_reference_has_every_setting() {
+    let of_nodes: String = SETTINGS.iter().map(row).collect();
+    let of_tenants: String = TENANT_SETTINGS.iter().map(row_of_tenants).collect();
+    expect_test::expect_file!["../../../../docs/reference/settings.md"].assert_eq(&format!(
+        "<!-- Written by `make reference`. -->
+# Settings
+
+The agent has [its own](../agent/configuration.md), and so have [users and TLS](../security.md#users-and-tls), [listeners](../send.md#listeners) and [ingest](../send/settings.md).
+
+## Of a node
+
+[Configuration](../configuration.md) says how to give them, and what goes together.
+
+| flag, YAML key, environment | default | what it does |
+|---|---|---|
+{of_nodes}
+## Of a tenant
+
+[`saturnctl tenant set`](../tenants.md) changes them on all nodes.
+
+| setting | default | least | most | what it does |
+|---|---|---|---|---|
+{of_tenants}"
+    ));
 }
 
 #[test]
