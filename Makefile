@@ -49,10 +49,10 @@ build: rocksdb ## release binaries in ./bin/
 	mkdir -p bin
 	install -m 0755 $(addprefix $(CARGO_TARGET_DIR)/release/,$(BINARIES)) $(CARGO_TARGET_DIR)/agent/saturn-agent bin/
 
-IMAGE ?= saturn:0.1.0
+IMAGE ?= saturn:0.2.0
 
 .PHONY: image
-image: build ## a container image (IMAGE=saturn:0.1.0), with docker, podman or buildah
+image: build ## a container image (IMAGE=saturn:0.2.0), with docker, podman or buildah
 	deploy/image/build.sh $(IMAGE)
 
 .PHONY: dist

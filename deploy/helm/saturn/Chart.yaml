@@ -2,9 +2,9 @@ apiVersion: v2
 name: saturn
 description: A distributed metrics database that speaks Prometheus
 type: application
-version: 0.1.0
+version: 0.2.0
 # The version of Saturn.
-appVersion: 0.1.0
+appVersion: 0.2.0
 kubeVersion: ">=1.28.0-0"
 keywords: [prometheus, metrics, monitoring, promql, remote-write]
 annotations:
