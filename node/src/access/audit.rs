@@ -17,8 +17,10 @@ use tokio::sync::{mpsc, oneshot};
 const WAITING_MAX: usize = 1024;
 /// How long a request waits until its entry is on the disk.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(2);
-/// Longest text of parameters; the rest is cut off.
-const WITH_CHARS_MAX: usize = 2000;
+/// Longest text of a field; the rest is cut off.
+const TEXT_CHARS_MAX: usize = 2000;
+/// The secret of a key is longer, and no word in the name of a metric is.
+const SECRET_CHARS_MIN: usize = 32;
 
 /// An entry, and who waits for it.
 type Waiting = (AuditEntry, Option<oneshot::Sender<()>>);
@@ -66,12 +68,30 @@ impl Audit {
     }
 
     fn complete(&self, entry: AuditEntry) -> AuditEntry {
-        let with = match entry.with.char_indices().nth(WITH_CHARS_MAX) {
-            Some((end, _)) => format!("{}...", &entry.with[..end]),
-            None => entry.with,
-        };
-        AuditEntry { time: jiff::Timestamp::now().to_string(), node: self.node.clone(), with, ..entry }
+        let [who, what, with, tenant] =
+            [&entry.who, &entry.what, &entry.with, &entry.tenant].map(|text| harmless(text));
+        AuditEntry {
+            time: jiff::Timestamp::now().to_string(),
+            node: self.node.clone(),
+            who,
+            what,
+            with,
+            tenant,
+            ..entry
+        }
     }
+}
+
+/// A caller's text, shortened and without the secrets of API keys: people put these in the place of a user or a tenant.
+fn harmless(text: &str) -> String {
+    let mut kept: String = text.chars().take(TEXT_CHARS_MAX).collect();
+    if kept.len() < text.len() {
+        kept += "...";
+    }
+    let keys =
+        kept.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| saturn_cluster::is_key(word));
+    let secrets = keys.flat_map(|key| key.split('_')).filter(|part| part.len() >= SECRET_CHARS_MIN);
+    secrets.fold(kept.clone(), |text, secret| text.replace(secret, "..."))
 }
 
 fn write_all(folder: &Path, mut waiting: mpsc::Receiver<Waiting>, lost: &Counter) {

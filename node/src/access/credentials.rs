@@ -57,10 +57,7 @@ impl Shown {
     /// What the audit log and the counts of failures call it. Secrets are no part of it.
     fn name(&self) -> String {
         match self {
-            // People also give a key as the name.
-            Self::Token(token) | Self::Password(_, token) | Self::Password(token, _)
-                if saturn_cluster::is_key(token) =>
-            {
+            Self::Token(token) | Self::Password(_, token) if saturn_cluster::is_key(token) => {
                 format!("key {:.8}", token.split('_').nth(1).unwrap_or_default())
             }
             Self::Token(_) => "a token".to_owned(),
@@ -144,7 +141,7 @@ impl Credentials {
     /// Writes into the audit log that a known caller was refused; not each time, so that nobody fills the disk with it.
     pub(super) fn note_refusal(&self, caller: &Caller, parts: &Parts, error: &ApiError) {
         let ((status, with), who, from) = (error.clone().into_plain(), caller.name.clone(), client_of(parts));
-        let what = format!("{} {:.200}", parts.method, parts.uri.path());
+        let what = format!("{} {}", parts.method, parts.uri.path());
         if caller.proof != Proof::None
             && self.trespasses.count([&who, &from], format!("{what} {with}").as_bytes())
         {

@@ -91,6 +91,7 @@ async fn the_log_has_tenants_and_trespassers_and_no_key() -> Result<()> {
     let key = create(&cluster, &["--scope", "read", "--tenant", "a"])?;
     let labels = |tenant: &str| Client::new().get(format!("{}/t/{tenant}/api/v1/labels", cluster.url(0)));
     ensure!(labels("a").basic_auth(&key, Some("")).send().await?.status() == 401);
+    ensure!(labels(&key).bearer_auth(&key).send().await?.status() == 403);
     for _ in 0..3 {
         ensure!(labels("b").bearer_auth(&key).send().await?.status() == 403);
     }
