@@ -31,9 +31,12 @@ impl LogLevel {
 
 /// Libraries log only from `warn` on, and h2 only errors: it warns of clients that hang up. openraft does not log at all:
 /// it logs an error for every vote request without an answer, and the groups get the errors that matter as results.
+/// The same holds for a connection to Kafka, which logs an error when its broker restarts.
 fn filter(level: &str) -> anyhow::Result<EnvFilter> {
     // The name counts for all crates that begin with it.
-    format!("warn,openraft=off,h2=error,saturn={level}").parse().context("cannot parse the log level")
+    format!("warn,openraft=off,krafka::network::connection=off,h2=error,saturn={level}")
+        .parse()
+        .context("cannot parse the log level")
 }
 
 /// What leaves out messages below `level`, and what changes that later.
@@ -106,4 +109,18 @@ fn tracer(config: &Config) -> anyhow::Result<SdkTracerProvider> {
     let exporter =
         exporter.with_context(|| format!("--tracing.endpoint is {endpoint}, which cannot be used"))?;
     Ok(provider.with_batch_exporter(exporter).build())
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::{Level, enabled};
+
+    use super::*;
+
+    #[test]
+    fn a_broker_that_restarts_is_no_error_and_one_that_stays_away_is_a_warning() {
+        let _logging = Registry::default().with(filter("info").expect("a level")).set_default();
+        assert!(!enabled!(target: "krafka::network::connection", Level::ERROR));
+        assert!(enabled!(target: "krafka::network::pool", Level::WARN));
+    }
 }
