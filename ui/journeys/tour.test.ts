@@ -25,12 +25,20 @@ test(
 
     await page.getByRole('link', { name: 'See who is told' }).click();
     const line = page.getByRole('row', { name: /firing.*CheckoutsFail/ });
+    // The explanation arrives even if it takes until the list behind it has been renewed.
+    let explanations = 0;
+    await page.route(/alerts\/why/, async (route) => {
+      explanations += 1;
+      await page.waitForResponse(/api\/v1\/rules/, { timeout: 60_000 });
+      await route.continue();
+    });
     await line.getByRole('button', { name: 'Why?' }).click();
     await page
       .getByRole('dialog')
       .getByText(/is > 0.05|> 0.05/)
       .first()
       .waitFor({ timeout: 60_000 });
+    expect(explanations).toBe(1);
     await page.keyboard.press('Escape');
     await line.getByRole('button', { name: 'Acknowledge' }).click();
     await page.getByLabel('Your name').fill('Ada');

@@ -19,12 +19,17 @@
   /** The server evaluates the rule again for each moment, so a long range takes long. */
   const SECONDS_MAX = 3 * 3600;
 
+  // The list behind this window renews its objects. Only other names may begin the evaluation again.
+  const namespace = $derived(group.file);
+  const groupName = $derived(group.name);
+  const ruleName = $derived(rule);
+
   const slots = $derived.by(async () => {
     const { end, start } = time.range;
     const parameters = {
-      namespace: group.file,
-      group: group.name,
-      rule,
+      namespace,
+      group: groupName,
+      rule: ruleName,
       start: Math.max(start, end - SECONDS_MAX),
       end,
     };
