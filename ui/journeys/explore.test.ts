@@ -9,6 +9,8 @@ test('from the first visit to a graph, a closer look, and a link to it', async (
   await page.getByRole('link', { name: 'Explore' }).click();
   const editor = page.getByRole('textbox', { name: 'PromQL query' });
   await editor.click();
+  // Until the editor has loaded, a plain field stands in for it, which closes no brackets.
+  await page.locator('.cm-content').click();
   await page.keyboard.type('rate(http_requests_t');
   await page.getByRole('option', { name: /^http_requests_total/ }).waitFor();
   // The editor ignores Enter while its list is out of date, and for 75 ms after it opens.
