@@ -217,37 +217,34 @@ fn read_secrets(file: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
 }
 
 async fn run(cli: Cli) -> anyhow::Result<Exit> {
-    // It makes the file that SATURN_CA_FILE may name already.
-    if let Command::Certificate(command) = &cli.command {
-        return certificate::run(command, cli.output);
-    }
     let profile = Profile::read(cli.profile.as_deref())?;
     let address = cli.address.as_ref().or(profile.address.as_ref()).map_or(ADDRESS, String::as_str);
-    let api = Api::new(address, &login(&cli, &profile)?)?;
+    // Commands that never ask a node need no credentials: `certificate create` makes the file of SATURN_CA_FILE.
+    let api = login(&cli, &profile).and_then(|login| Api::new(address, &login));
     match cli.command {
-        Command::Query(command) => query::run(&api, &command, cli.output).await,
-        Command::Series(args) => series::series(&api, &args, cli.output).await,
-        Command::Labels(args) => series::labels(&api, &args, cli.output).await,
-        Command::Ring(command) => ring::run(&api, command, cli.output).await,
-        Command::Shard(command) => shard::run(&api, &command, cli.output).await,
-        Command::Metrics(command) => metrics::run(&api, &command, cli.output).await,
-        Command::Tenant(command) => tenant::run(&api, &command, cli.output).await,
-        Command::Key(command) => key::run(&api, &command, cli.output).await,
-        Command::Doctor => doctor::run(&api, cli.output).await,
-        Command::Repair(args) => shard::repair(&api, &args, cli.output).await,
-        Command::Reload => reload(&api, cli.output).await,
-        Command::Clock(command) => clock::run(&api, &command, cli.output).await,
-        Command::Certificate(_) => unreachable!("it has returned above"),
+        Command::Query(command) => query::run(&api?, &command, cli.output).await,
+        Command::Series(args) => series::series(&api?, &args, cli.output).await,
+        Command::Labels(args) => series::labels(&api?, &args, cli.output).await,
+        Command::Ring(command) => ring::run(&api?, command, cli.output).await,
+        Command::Shard(command) => shard::run(&api?, &command, cli.output).await,
+        Command::Metrics(command) => metrics::run(&api?, &command, cli.output).await,
+        Command::Tenant(command) => tenant::run(&api?, &command, cli.output).await,
+        Command::Key(command) => key::run(&api?, &command, cli.output).await,
+        Command::Doctor => doctor::run(&api?, cli.output).await,
+        Command::Repair(args) => shard::repair(&api?, &args, cli.output).await,
+        Command::Reload => reload(&api?, cli.output).await,
+        Command::Clock(command) => clock::run(&api?, &command, cli.output).await,
+        Command::Certificate(command) => certificate::run(&command, cli.output),
         Command::Audit(command) => audit::run(&command, cli.output),
         Command::Storage(command) => storage::run(&command, cli.output),
-        Command::Alerts(command) => alerts::run(&api, &command, cli.output).await,
-        Command::Agents(args) => agents::run(&api, &args, cli.output).await,
-        Command::Dashboard(command) => dashboard::run(&api, &command, cli.output).await,
-        Command::Rules(command) => rules::run(&api, &command, cli.output).await,
-        Command::Archive(command) => archive::run(&api, &command, cli.output).await,
-        Command::Export(command) => transfer::export(&api, &command).await,
-        Command::Import(command) => transfer::import(&api, &command, cli.output).await,
-        Command::Promql(command) => promql::run(&api, &command, cli.output).await,
+        Command::Alerts(command) => alerts::run(&api?, &command, cli.output).await,
+        Command::Agents(args) => agents::run(&api?, &args, cli.output).await,
+        Command::Dashboard(command) => dashboard::run(&api?, &command, cli.output).await,
+        Command::Rules(command) => rules::run(&api?, &command, cli.output).await,
+        Command::Archive(command) => archive::run(&api?, &command, cli.output).await,
+        Command::Export(command) => transfer::export(&api?, &command).await,
+        Command::Import(command) => transfer::import(&api?, &command, cli.output).await,
+        Command::Promql(command) => promql::run(&api?, &command, cli.output).await,
     }
 }
 
@@ -305,6 +302,22 @@ mod tests {
             let row = format!("| {code} | {meaning} |");
             assert!(document.contains(&row), "docs/saturnctl.md must contain this row:\n{row}");
         }
+    }
+
+    #[tokio::test]
+    async fn certificates_are_made_though_the_file_of_their_authority_is_named_already() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let dir = folder.path().display().to_string();
+        let cli = Cli::parse_from([
+            "saturnctl",
+            "--ca-file",
+            &format!("{dir}/ca.crt"),
+            "certificate",
+            "create",
+            &dir,
+        ]);
+        run(cli).await.expect("made");
+        assert!(folder.path().join("ca.crt").exists());
     }
 
     /// The help of a command and of all below it. Only the first shows the flags that all have.

@@ -278,11 +278,11 @@ impl Kept {
             anyhow::Ok((name, report.settings.into_iter().find(|setting| setting.name == "retention")))
         };
         let (name, kept) = asking.await.unwrap_or_else(|error| {
-    tell(&format!(
+            tell(&format!(
                 "cannot see how long the tenant's samples are kept ({error:#}): make sure that its retention is longer than the import\n"
-    ));
-    Default::default()
-});
+            ));
+            Default::default()
+        });
         let Some(kept) = kept.filter(|kept| kept.value != "forever") else { return Ok(Self::default()) };
         let kept_ms = parse_duration(&kept.value).map_err(|error| anyhow::anyhow!("{error}"))?;
         // A retention of its own would also cut the half-hours and quarter-days that the tenant has from the values for all.
