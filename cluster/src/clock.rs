@@ -24,7 +24,7 @@ use prometheus_client::registry::Registry;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
-use crate::membership::identity::replace_file;
+use crate::files::replace_file;
 
 /// Clocks that differ by less agree.
 pub const AGREE_MS: i64 = 60_000;

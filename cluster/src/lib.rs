@@ -1,12 +1,14 @@
 //! The control plane: membership, ownership of shards, and the transfer of samples between nodes.
 //!
-//! The rest of a node uses it only through [`Cluster`].
+//! The rest of a node uses it only through [`Cluster`]. From the ground up; no folder imports one that comes after it:
 //!
-//! * `membership/`: which members exist, how a node joins, and the health of the members.
+//! * `membership/`: what this node knows of itself and of the other members.
+//! * `peers/`: calls between nodes, and the local replica.
 //! * `metadata/`: the Raft groups that hold the cluster's metadata, their leaders, and how other nodes reach
 //!   these.
 //! * `shards/`: moves, repair and deletions.
-//! * `peers/`: calls between nodes, both sides.
+//! * `joining/`: how a node comes to belong to a cluster.
+//! * `service.rs`: takes the calls of other nodes, and hands each to one of the above.
 //! * `life.rs`: the order in which all of that starts; `core.rs`: what a node has from then on; `stage.rs`: how far it is.
 //! * `operator/`: what operators see and change; `report.rs`: placement and gossip as one table.
 //! * `rows.rs`: what shards' Raft groups hold for the rest of a node.
@@ -19,6 +21,8 @@ mod backup;
 mod canary;
 pub mod clock;
 mod core;
+mod files;
+mod joining;
 mod life;
 mod membership;
 mod metadata;
@@ -27,6 +31,7 @@ mod peers;
 mod queries;
 mod report;
 mod rows;
+mod service;
 mod shards;
 mod stage;
 pub mod steps;
@@ -35,9 +40,9 @@ pub mod tasks;
 pub use backup::ClusterSettings;
 pub use clock::Clock;
 pub use core::{Cluster, Force, Refusal};
+pub use joining::StartAgain;
 pub use life::Running;
 pub use membership::identity::{DataDir, Role};
-pub use membership::joining::StartAgain;
 pub use membership::neighbours::SettingText;
 pub use membership::pressure::ClientWrite;
 pub use membership::secret_file::{SecretFile, SecretProblem, Secrets};

@@ -16,22 +16,23 @@ use tokio::task::JoinHandle;
 
 use crate::clock::{self};
 use crate::core::{Cluster, Core};
+use crate::joining::seeds::{Names, Seeds};
+use crate::joining::{Joining, confirming, forming};
 use crate::membership::durability::{LostShards, Positions};
 use crate::membership::gossip::{self, GossipRequest, View};
-use crate::membership::greetings::Greeter;
 use crate::membership::identity::Role;
-use crate::membership::joining::{self, Joining, Names, Seeds};
 use crate::membership::neighbours::Neighbours;
-use crate::membership::secrets;
 use crate::metadata::authority::Authority;
 use crate::metadata::raft::{Control, Founding, Groups, Voter};
 use crate::metadata::shepherd::{self, Shepherd};
 use crate::metadata::tenants::{self, Keeper};
 use crate::peers::clients::{Connections, Coordinator, NodePeers};
-use crate::peers::grpc::{self, PeerService};
+use crate::peers::greetings::Greeter;
 use crate::peers::replica::{Admission, Replica};
 use crate::peers::rpc_auth::Token;
+use crate::peers::secrets;
 use crate::report::RingStatus;
+use crate::service::{self, PeerService};
 use crate::shards::moves::Mover;
 use crate::shards::rebalance;
 use crate::shards::repair::Repairer;
@@ -232,7 +233,7 @@ impl Core {
             queries: self.node.queries.clone(),
         };
         let grpc =
-            grpc::serve(service, (self.token.clone(), self.options.tls.clone()), tcp, until_true(left));
+            service::serve(service, (self.token.clone(), self.options.tls.clone()), tcp, until_true(left));
         let (seeds, seeds_now) = watch::channel(seeds);
         Ok((gossip, grpc, (names, seeds, seeds_now)))
     }
@@ -275,9 +276,9 @@ impl Core {
         let data = &self.node.data;
         let was_member = data.was_member();
         let (placement, admission) =
-            joining::establish(joining, &self.node.engine, &self.lost_shards).await?;
+            forming::establish(joining, &self.node.engine, &self.lost_shards).await?;
         self.stage.send_replace(Stage::Placed(Arc::clone(&placement)));
-        joining::recall(&placement.load(), joining).await?;
+        confirming::recall(&placement.load(), joining).await?;
         let authority = self.authority(&placement).await?;
         self.stage.send_replace(Stage::Deciding(authority.clone()));
         let founding = self.founding(&placement.load());
@@ -285,8 +286,8 @@ impl Core {
         let following = shepherd::follow(authority.clone(), self.gossip.clone());
         let serving = async {
             match joining.role {
-                Role::Member => joining::become_member(&authority, joining, &self.lost_shards).await?,
-                Role::Frontend => joining::become_frontend(&authority, joining).await?,
+                Role::Member => confirming::become_member(&authority, joining, &self.lost_shards).await?,
+                Role::Frontend => confirming::become_frontend(&authority, joining).await?,
             }
             let peers = self.peers(&authority, admission);
             // All nodes must use the same tenant settings before the first write or read.
@@ -330,7 +331,7 @@ impl Core {
         };
         let myself = (self.node.me.clone(), data.clone());
         let (started, view) = (self.node.started, self.view.clone());
-        let watching = joining::watch_for_strangers(Arc::clone(&placement), myself, started, view);
+        let watching = forming::watch_for_strangers(Arc::clone(&placement), myself, started, view);
         tokio::try_join!(following, serving, watching).map(|((), (), ())| ())
     }
 

@@ -3,11 +3,9 @@
 pub(crate) mod behind;
 pub(crate) mod durability;
 pub(crate) mod gossip;
-pub(crate) mod greetings;
 pub(crate) mod identity;
-pub(crate) mod joining;
+pub(crate) mod levels;
 pub(crate) mod neighbours;
 pub(crate) mod packets;
 pub(crate) mod pressure;
 pub(crate) mod secret_file;
-pub(crate) mod secrets;

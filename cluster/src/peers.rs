@@ -1,11 +1,12 @@
-//! What nodes ask of each other, and who answers.
+//! Calls between nodes: connections, their secret and their messages, and the local replica that answers reads and writes.
 
 pub(crate) mod clients;
-pub(crate) mod grpc;
+pub(crate) mod greetings;
 pub(crate) mod incoming;
 pub(crate) mod queries;
 pub(crate) mod replica;
 pub(crate) mod rpc_auth;
+pub(crate) mod secrets;
 pub mod spans;
 pub(crate) mod tls;
 pub(crate) mod wire;

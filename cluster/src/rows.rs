@@ -10,9 +10,9 @@ use saturn_ring::{NodeId, ShardRecord};
 use saturn_storage::KeyValue;
 
 use crate::core::{Cluster, Refusal};
+use crate::membership::levels::LEVEL_OF_ROWS;
 use crate::metadata::authority::Authority;
 use crate::metadata::questions;
-use crate::metadata::raft::format::LEVEL_OF_ROWS;
 use crate::metadata::raft::{MetaCommand, ProposeError, Row, RowsCommand};
 
 /// A shard whose Raft group this node leads, in one term of office.

@@ -3,7 +3,7 @@
 //! Every node reports the durable position of its log: in each gossip packet, and in each answer to a write, so
 //! that a coordinator knows the positions of the replicas that acknowledged. The others remember the highest
 //! position of each data directory for as long as they run. A node that starts asks for it before it does
-//! anything else (`recall` in `joining.rs`). If its disk has less, the disk lost acknowledged data: either it
+//! anything else (`recall` in `joining/confirming.rs`). If its disk has less, the disk lost acknowledged data: either it
 //! lied about fdatasync, or an older copy replaced the data directory.
 //!
 //! The node may also have lost Raft votes and entries, and a voter that forgets is worse than one that is gone.

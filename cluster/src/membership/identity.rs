@@ -8,7 +8,6 @@
 //! generation. All files are replaced atomically: temporary file, fsync, rename, fsync of the directory.
 
 use std::fs;
-use std::io::Write as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
@@ -16,6 +15,8 @@ use anyhow::{Context as _, bail};
 use saturn_ring::{Generation, NodeId, Placement};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+use crate::files::replace_file;
 
 /// Version of the data directory's layout.
 const FORMAT: u32 = 1;
@@ -213,17 +214,11 @@ fn read_node_file(file: &Path) -> anyhow::Result<NodeFile> {
     Ok(node)
 }
 
-/// Replaces `file` so that after a power cut it holds the old or the new bytes, whole.
-pub(crate) fn replace_file(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    let dir = file.parent().context("a file of the data directory has a parent")?;
-    let write = || -> std::io::Result<()> {
-        let mut temporary = tempfile::NamedTempFile::new_in(dir)?;
-        temporary.write_all(bytes)?;
-        temporary.as_file().sync_all()?;
-        temporary.persist(file).map_err(|e| e.error)?;
-        fs::File::open(dir)?.sync_all()
-    };
-    write().with_context(|| format!("cannot write {}", file.display()))
+/// What a node says when it finds that it is no member any more.
+pub(crate) fn forgotten(me: &NodeId) -> String {
+    format!(
+        "node {me} was removed from the cluster: to join it again, start the node with an empty --data-dir"
+    )
 }
 
 #[cfg(test)]

@@ -24,9 +24,9 @@ use saturn_storage::Engine;
 use crate::clock::{self, Clock, OtherClock};
 use crate::membership::behind::Behind;
 use crate::membership::identity::Role;
+use crate::membership::levels::{LEVEL, Spoken};
 use crate::membership::packets::Packets;
 use crate::membership::pressure::Pressure;
-use crate::metadata::raft::format::{LEVEL, Spoken};
 
 /// A frontend that has not greeted for this long is gone.
 const FRONTEND_GONE: Duration = Duration::from_secs(15);

@@ -416,9 +416,9 @@ mod tests {
     use tokio::sync::watch;
     use uuid::Uuid;
 
-    use super::format::Spoken;
     use super::*;
     use crate::membership::gossip::View;
+    use crate::membership::levels::Spoken;
     use crate::peers::clients::Connections;
     use crate::peers::rpc_auth::Token;
 

@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 
 use crate::clock;
 use crate::membership::gossip;
-use crate::membership::joining;
+use crate::membership::identity::forgotten;
 use crate::metadata::authority::Authority;
 use crate::metadata::raft::{Founding, GroupId, GroupStatus, MetaCommand, Voter};
 use crate::peers::wire;
@@ -396,7 +396,7 @@ fn check_membership(placement: &Placement, me: &NodeId, voter: Voter) -> anyhow:
             "the cluster has replaced this data directory of node {me} by another one: to use this node \
              again, start it with an empty --data-dir and another --node.id"
         ),
-        None => bail!(joining::forgotten(me)),
+        None => bail!(forgotten(me)),
     }
 }
 

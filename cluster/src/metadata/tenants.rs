@@ -16,10 +16,10 @@ use saturn_ring::{
 use saturn_storage::{Durability, Engine, Ladder, PerTenant, Retention, SeriesLimits, SeriesRetention};
 
 use crate::clock::{self, Clock};
+use crate::membership::levels::LEVEL;
 use crate::membership::neighbours::Neighbours;
 use crate::metadata::authority::Authority;
 use crate::metadata::raft::GroupId;
-use crate::metadata::raft::format::LEVEL;
 
 /// Pause between two looks.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::clock;
 use crate::core::{Cluster, Refusal};
-use crate::metadata::raft::format::{LEVEL_OF_KEY_SETTINGS, LEVEL_OF_KEYS};
+use crate::membership::levels::{LEVEL_OF_KEY_SETTINGS, LEVEL_OF_KEYS};
 use crate::metadata::tenants::{LOOK_SOON, present, tell};
 use crate::operator::tenants::check;
 use crate::peers::rpc_auth::is_same;

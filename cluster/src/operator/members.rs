@@ -9,8 +9,8 @@ use saturn_ring::{
 
 use crate::clock;
 use crate::core::{Cluster, Force, Refusal};
+use crate::membership::levels::LEVEL_OF_REPLICATION;
 use crate::metadata::authority::Authority;
-use crate::metadata::raft::format::LEVEL_OF_REPLICATION;
 
 impl Cluster {
     /// Whether an `Authorization` header proves that its sender knows a secret of the cluster.

@@ -8,7 +8,7 @@ use saturn_proto::report::{TenantReport, TenantSettingReport};
 use saturn_ring::{MemberChange, TENANT_SETTINGS, TenantChanges, TenantSetting, Tenants, selector_of};
 
 use crate::core::{Cluster, Refusal};
-use crate::metadata::raft::format::LEVEL_OF_INGEST;
+use crate::membership::levels::LEVEL_OF_INGEST;
 use crate::metadata::tenants::{LOOK_EVERY, LOOK_SOON, present, tell};
 
 /// Within this time after they know it, nodes pass a change to their storage.

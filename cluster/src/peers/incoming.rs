@@ -20,7 +20,7 @@ const WAITING_MAX: usize = 1000;
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// Accepts connections of other nodes; yields those whose first bytes have arrived.
-pub(super) fn connections(listener: TcpListener, tls: Option<NodeTls>) -> ReceiverStream<io::Result<Stream>> {
+pub(crate) fn connections(listener: TcpListener, tls: Option<NodeTls>) -> ReceiverStream<io::Result<Stream>> {
     let (connected, incoming) = mpsc::channel(1);
     tasks::spawn("connections from other nodes", async move {
         let places = Arc::new(Semaphore::new(WAITING_MAX));

@@ -3,31 +3,15 @@
 //!
 //! The cluster uses one level of this format. At level 0 the bytes are those of the first versions of Saturn:
 //! openraft's and Saturn's own types in postcard, to which no field can be added. From level 1 on, bytes begin
-//! with [`MARK`] and the number of the format. The levels after it have the same format: 2 adds commands about tenants,
-//! 3 about API keys, 4 about the replication factor, 5 about rows, 6 about settings of API keys, 7 about ingest settings.
-//! Every version reads all older levels, and writes the highest level that all members support. Group 0 decides
-//! that level ([`MemberChange::Speak`](saturn_ring::MemberChange::Speak)), so nodes can be upgraded one by one.
-
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+//! with [`MARK`] and the number of the format. The levels after it only add commands (`membership/levels.rs`).
 
 use prost::Message;
 use saturn_proto::WireError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The highest level that this version speaks.
-pub(crate) const LEVEL: u32 = 7;
-/// From this level on, there are API keys.
-pub(crate) const LEVEL_OF_KEYS: u32 = 3;
-/// From this level on, the replication factor can change.
-pub(crate) const LEVEL_OF_REPLICATION: u32 = 4;
-/// From this level on, shards' groups hold rows.
-pub(crate) const LEVEL_OF_ROWS: u32 = 5;
-/// From this level on, API keys have settings.
-pub(crate) const LEVEL_OF_KEY_SETTINGS: u32 = 6;
-/// From this level on, tenants have ingest settings.
-pub(crate) const LEVEL_OF_INGEST: u32 = 7;
+use crate::membership::levels::Spoken;
+
 /// No bytes of level 0 begin with this. They begin with a small number or with a term, and the term would have to
 /// be 2^28 or more: an election every second for eight years.
 pub(super) const MARK: [u8; 4] = [0xff; 4];
@@ -35,21 +19,6 @@ pub(super) const MARK: [u8; 4] = [0xff; 4];
 const PROTOBUF: u8 = 1;
 
 pub(super) type Result<T> = std::result::Result<T, WireError>;
-
-/// The level that all members support, as far as this node knows. It only grows. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Spoken(Arc<AtomicU32>);
-
-impl Spoken {
-    pub(crate) fn level(&self) -> u32 {
-        self.0.load(Ordering::Acquire)
-    }
-
-    /// Somebody knows that all members speak this.
-    pub(crate) fn raise(&self, level: u32) {
-        self.0.fetch_max(level, Ordering::AcqRel);
-    }
-}
 
 /// Something with a message of its own.
 pub(super) trait Coded: Serialize + DeserializeOwned {

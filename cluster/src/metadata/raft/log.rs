@@ -9,8 +9,9 @@ use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{Entry, LogId, LogState, OptionalSend, RaftLogReader, StorageError, StorageIOError, Vote};
 use saturn_storage::{Change, Durable, GroupLog};
 
-use super::format::{self, Coded, Spoken, encode};
+use super::format::{self, Coded, encode};
 use super::types::{GroupId, Types, Voter};
+use crate::membership::levels::Spoken;
 
 /// Row of the vote.
 const VOTE: u8 = 0;

@@ -19,9 +19,10 @@ use saturn_ring::{ClusterId, Liveness, MemberState, NodeId, Placement, ShardReco
 use tokio::sync::watch;
 
 use super::codec::SnapshotMessage;
-use super::format::{Coded, Spoken, decode, encode};
+use super::format::{Coded, decode, encode};
 use super::types::{GroupId, MetaCommand, ProposeError, Types, Voter};
 use crate::membership::gossip::View;
+use crate::membership::levels::Spoken;
 use crate::peers::clients::{Client, Connections};
 use crate::peers::wire;
 

@@ -16,8 +16,9 @@ use saturn_ring::{ClusterMeta, ShardCommand, ShardMeta};
 use saturn_storage::{Change, Durable, GroupLog, StorageError as LogError};
 use serde::{Deserialize, Serialize};
 
-use super::format::{self, Spoken, encode};
+use super::format::{self, encode};
 use super::types::{Applied, Changes, GroupId, MetaCommand, Row, RowsCommand, Types, Voter};
+use crate::membership::levels::Spoken;
 use crate::steps;
 
 /// Row of the state.
@@ -262,7 +263,7 @@ mod tests {
     fn machine(dir: &std::path::Path) -> StateMachine {
         let log = Arc::new(GroupLog::open(dir).expect("opens"));
         let spoken = Spoken::default();
-        spoken.raise(format::LEVEL);
+        spoken.raise(crate::membership::levels::LEVEL);
         let id = (GroupId(1), Voter::default());
         StateMachine::open(id, log, Arc::default(), spoken).expect("opens").0
     }

@@ -12,9 +12,10 @@ use saturn_ring::{
 };
 use uuid::Uuid;
 
-use super::super::format::{MARK, Spoken, decode, encode};
+use super::super::format::{MARK, decode, encode};
 use super::super::types::{Row, RowsCommand};
 use super::*;
+use crate::membership::levels::Spoken;
 
 /// What this version writes at a level, and every later one must read: a name and the bytes in each line.
 const GOLDEN: [&str; 7] = [

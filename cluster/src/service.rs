@@ -21,9 +21,9 @@ use tracing::{Instrument as _, Span};
 use uuid::Uuid;
 
 use crate::canary;
+use crate::joining::{confirming, forming};
 use crate::membership::durability::Positions;
 use crate::membership::gossip::View;
-use crate::membership::joining;
 use crate::membership::neighbours::Neighbours;
 use crate::metadata::questions::{self, Question};
 use crate::metadata::raft::{Founding, GroupId, Groups, ProposeError, Voter};
@@ -394,7 +394,7 @@ impl Peer for PeerService {
             generation.map_err(|_| Status::invalid_argument("the generation is not 16 bytes"))?;
         // A node can report remembered positions before it takes part in Raft groups.
         let mut reply = match authority {
-            Some(authority) => joining::judge(&authority, &id, (Voter(generation), message.speaks)).await,
+            Some(authority) => confirming::judge(&authority, &id, (Voter(generation), message.speaks)).await,
             None => peer::ConfirmReply::default(),
         };
         reply.remembered = self.positions.remembered_message(&id, Generation(generation));
@@ -408,7 +408,7 @@ impl Peer for PeerService {
     ) -> Result<Response<peer::FounderReply>, Status> {
         let version = self.placement().map_or(0, |placement| placement.load().version);
         let view = self.view.borrow().clone();
-        let answer = joining::answer_founder(&self.me, &view, version, request.get_ref());
+        let answer = forming::answer_founder(&self.me, &view, version, request.get_ref());
         if answer.is_ok() {
             self.is_founder.store(true, Ordering::Release);
         }

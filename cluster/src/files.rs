@@ -1,0 +1,20 @@
+//! Small files of the data directory.
+
+use std::fs;
+use std::io::Write as _;
+use std::path::Path;
+
+use anyhow::Context as _;
+
+/// Replaces `file` so that after a power cut it holds the old or the new bytes, whole.
+pub(crate) fn replace_file(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+    let dir = file.parent().context("a file of the data directory has a parent")?;
+    let write = || -> std::io::Result<()> {
+        let mut temporary = tempfile::NamedTempFile::new_in(dir)?;
+        temporary.write_all(bytes)?;
+        temporary.as_file().sync_all()?;
+        temporary.persist(file).map_err(|e| e.error)?;
+        fs::File::open(dir)?.sync_all()
+    };
+    write().with_context(|| format!("cannot write {}", file.display()))
+}

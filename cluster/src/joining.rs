@@ -1,0 +1,54 @@
+//! How this node comes to belong to a cluster: `seeds.rs` finds the others, `forming.rs` gets a placement, and `confirming.rs`
+//! waits until the cluster accepts the node.
+//!
+//! If the data directory does not fit the cluster, the node stops with an error that says why.
+
+pub(crate) mod confirming;
+pub(crate) mod forming;
+pub(crate) mod seeds;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+use saturn_ring::Member;
+use tokio::sync::{mpsc, watch};
+
+use crate::joining::seeds::Seeds;
+use crate::membership::durability::Positions;
+use crate::membership::gossip::{GossipRequest, View};
+use crate::membership::identity::{DataDir, Role};
+use crate::peers::clients::Connections;
+
+/// How long a member may take to hand over its placement.
+const PULL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What joining needs to know.
+pub(crate) struct Joining {
+    pub(crate) role: Role,
+    pub(crate) me: Member,
+    pub(crate) data: DataDir,
+    /// Where the join list leads to.
+    pub(crate) seeds: watch::Receiver<Seeds>,
+    /// How many members a new cluster must have; 0: unknown.
+    pub(crate) expected: usize,
+    /// Whether this node helps to form the cluster.
+    pub(crate) is_founder: Arc<AtomicBool>,
+    pub(crate) replication_factor: u8,
+    pub(crate) shards: u16,
+    /// Share of data that this node should hold, relative to the others of its zone.
+    pub(crate) weight: u32,
+    pub(crate) started: Instant,
+    pub(crate) view: watch::Receiver<View>,
+    pub(crate) gossip: mpsc::Sender<GossipRequest>,
+    pub(crate) connections: Arc<Connections>,
+    /// Told why the node is not ready yet.
+    pub(crate) waiting_for: watch::Sender<String>,
+    pub(crate) positions: Arc<Positions>,
+}
+
+/// The node must restart: its data directory has a new generation, or its storage had stopped and can be
+/// reopened.
+#[derive(Debug, thiserror::Error)]
+#[error("this node must restart")]
+pub struct StartAgain;

@@ -1,0 +1,269 @@
+//! Finds the placement under which the node serves: its own from an earlier run, the one that it forms as the founder, or
+//! the one that it fetches from a member.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use saturn_proto::peer::{FounderRequest, PullPlacementRequest};
+use saturn_replication::{Held, PlacementHandle};
+use saturn_ring::{
+    ClusterId, FormationDecision, FormationView, Member, NodeId, Placement, PlacementMember, WaitReason,
+    agrees, decide,
+};
+use saturn_storage::Engine;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use crate::joining::seeds::Seeds;
+use crate::joining::{Joining, PULL_TIMEOUT, StartAgain};
+use crate::membership::durability::LostShards;
+use crate::membership::gossip::{GossipRequest, View};
+use crate::membership::identity::{DataDir, Role};
+use crate::peers::replica::Admission;
+use crate::peers::wire;
+use crate::shards::deletions;
+
+/// How long a member may take to say whether it agrees.
+const AGREE_WITHIN: Duration = Duration::from_secs(2);
+/// If a node finds itself among nodes of another cluster within this time after its start, it leaves.
+const STRANGERS_WITHIN: Duration = Duration::from_secs(60);
+
+/// Returns the placement to serve under and the lock that gates appends. A changed placement is in force once
+/// this node has carried out the deletions of its shards; appends are locked out meanwhile.
+pub(crate) async fn establish(
+    joining: &Joining,
+    engine: &Engine,
+    lost_shards: &Arc<LostShards>,
+) -> anyhow::Result<(Arc<PlacementHandle>, Admission)> {
+    let placement = match joining.data.load_placement()? {
+        Some(placement) => placement,
+        None => form_or_pull(joining).await?,
+    };
+    check_shape(&placement, joining)?;
+    let announce = GossipRequest::SetPlacement(placement.cluster, placement.version);
+    joining.gossip.send(announce).await.context("the gossip task stopped unexpectedly")?;
+    let (data, engine, me) = (joining.data.clone(), engine.clone(), joining.me.id.clone());
+    let lost_shards = Arc::clone(lost_shards);
+    let admission = Admission::new(placement.shard_count());
+    let door = admission.clone();
+    let persist = move |placement: &Placement| {
+        let mut held: Held = None;
+        if deletions::prepare(&engine, &me, placement)? {
+            held = Some(Box::new(door.close()));
+            deletions::carry_out(&engine, &me, &lost_shards, placement)?;
+        }
+        data.save_placement(placement)?;
+        Ok(held)
+    };
+    Ok((Arc::new(PlacementHandle::new(placement, persist)), admission))
+}
+
+/// A flag cannot change what was fixed when the cluster formed. An error is better than a silently ignored flag.
+fn check_shape(placement: &Placement, joining: &Joining) -> anyhow::Result<()> {
+    let (wanted, formed) = (joining.shards, placement.shard_count());
+    ensure!(
+        wanted == formed,
+        "--cluster.shards is {wanted}, but cluster {} was formed with {formed}, which cannot be changed: set it to \
+         {formed}",
+        placement.cluster
+    );
+    Ok(())
+}
+
+async fn form_or_pull(joining: &Joining) -> anyhow::Result<Placement> {
+    let mut view = joining.view.clone();
+    loop {
+        let seen = view.borrow_and_update().clone();
+        let seeds = joining.seeds.borrow().clone();
+        if let Some(placement) = step(joining, &seeds, &seen).await? {
+            return Ok(placement);
+        }
+        let changed = tokio::time::timeout(Duration::from_millis(500), view.changed()).await;
+        if let Ok(Err(_)) = changed {
+            // Its last ends are closed one after the other.
+            joining.gossip.closed().await;
+            bail!("the gossip task stopped unexpectedly");
+        }
+    }
+}
+
+/// Looks once at the other members. Returns a placement, or `None` for another round.
+async fn step(joining: &Joining, seeds: &Seeds, view: &View) -> anyhow::Result<Option<Placement>> {
+    let seen = FormationView {
+        now: joining.started.elapsed(),
+        me: &joining.me,
+        placement_version: 0,
+        join: &seeds.addresses,
+        expected: joining.expected,
+        replication_factor: joining.replication_factor,
+        members: view.members.iter().collect(),
+    };
+    let wait = |new: String| {
+        joining.waiting_for.send_if_modified(|text| {
+            let changed = *text != new;
+            *text = new;
+            changed
+        });
+        Ok(None)
+    };
+    match decide(&seen) {
+        FormationDecision::Pull(holders) => Ok(pull(joining, &holders).await),
+        FormationDecision::Form(_) if !seeds.unresolved.is_empty() => {
+            wait(format!("waiting for names in --cluster.join to resolve: {}", seeds.unresolved.join(", ")))
+        }
+        FormationDecision::Form(alive) => {
+            let members = match ask_to_found(joining, &alive, view).await {
+                Ok(members) => members,
+                Err(objection) => {
+                    let why = "waiting for all members to agree on the node that forms the cluster";
+                    return wait(format!("{why}: {objection}"));
+                }
+            };
+            let (alive, wanted) = (members.len(), seen.wanted());
+            if alive < wanted {
+                return wait(WaitReason::ForMembers { alive, wanted }.to_string());
+            }
+            joining.is_founder.store(true, Ordering::Release);
+            let cluster = ClusterId(Uuid::new_v4());
+            let placement = Placement::form(cluster, &members, joining.shards, joining.replication_factor)?;
+            joining.data.save_placement(&placement)?;
+            tracing::info!(%cluster, members = members.len(), shards = joining.shards, "cluster formed");
+            Ok(Some(placement))
+        }
+        FormationDecision::Formed => Ok(None),
+        FormationDecision::Wait(reason) => wait(reason.to_string()),
+    }
+}
+
+/// Asks all others whether this node may form the cluster. Returns the nodes that will store samples, or the
+/// first objection.
+async fn ask_to_found(
+    joining: &Joining,
+    alive: &[PlacementMember],
+    view: &View,
+) -> Result<Vec<PlacementMember>, String> {
+    let request = &FounderRequest {
+        founder: joining.me.id.to_string(),
+        members: alive.iter().map(|member| member.id.to_string()).collect(),
+    };
+    let ask = alive.iter().map(|member| async move {
+        let id = &member.id;
+        if *id == joining.me.id {
+            return Ok((joining.role == Role::Member).then_some(member));
+        }
+        let address = view.member(id).ok_or_else(|| format!("{id} is not known any more"))?.member.grpc_addr;
+        let mut client = joining.connections.control(address);
+        let reply = tokio::time::timeout(AGREE_WITHIN, client.agree_on_founder(request.clone())).await;
+        let reply = reply.map_err(|_| format!("{id} does not answer at {address}"))?;
+        let reply = reply.map_err(|status| format!("{id}: {}", status.message()))?.into_inner();
+        if reply.objection.is_empty() {
+            Ok((!reply.stores_nothing).then_some(member))
+        } else {
+            Err(reply.objection)
+        }
+    });
+    let members = futures::future::try_join_all(ask).await?;
+    Ok(members.into_iter().flatten().cloned().collect())
+}
+
+/// Whether this node lets another one form the cluster; the error says why not.
+pub(crate) fn answer_founder(
+    me: &Member,
+    view: &View,
+    version: u64,
+    request: &FounderRequest,
+) -> Result<(), String> {
+    let members: Result<Vec<NodeId>, _> = request.members.iter().map(|id| NodeId::new(id)).collect();
+    let seen = FormationView {
+        now: Duration::ZERO,
+        me,
+        placement_version: version,
+        join: &[],
+        expected: 0,
+        replication_factor: 1,
+        members: view.members.iter().collect(),
+    };
+    match (NodeId::new(&request.founder), members) {
+        (Ok(founder), Ok(members)) => agrees(&seen, &founder, &members),
+        _ => Err("the request has an invalid node name".to_owned()),
+    }
+}
+
+/// Fetches the placement from the first of `holders` that answers.
+async fn pull(joining: &Joining, holders: &[Member]) -> Option<Placement> {
+    for holder in holders {
+        let mut client = joining.connections.reader(holder.grpc_addr);
+        let call = client.pull_placement(PullPlacementRequest::default());
+        let reply = match tokio::time::timeout(PULL_TIMEOUT, call).await {
+            Ok(Ok(reply)) => reply.into_inner(),
+            Ok(Err(e)) => {
+                tracing::info!(from = %holder.id, error = %e, "cannot fetch the placement from a member");
+                continue;
+            }
+            Err(_) => {
+                tracing::info!(from = %holder.id, "cannot fetch the placement from a member: no answer");
+                continue;
+            }
+        };
+        let stored = wire::placement_from_bytes(&reply.placement).map_err(anyhow::Error::from);
+        match stored.and_then(|placement| joining.data.save_placement(&placement).map(|()| placement)) {
+            Ok(placement) => {
+                tracing::info!(cluster = %placement.cluster, from = %holder.id, "joined the cluster");
+                return Some(placement);
+            }
+            Err(e) => {
+                tracing::warn!(
+                    from = %holder.id, error = format!("{e:#}"),
+                    "cannot store the placement that a member sent"
+                )
+            }
+        }
+    }
+    None
+}
+
+/// Returns an error if the members in the join list belong to another cluster. If nobody ever confirmed this
+/// node's cluster, because its founder ended too early, the node forgets that cluster and joins the others.
+pub(crate) async fn watch_for_strangers(
+    placement: Arc<PlacementHandle>,
+    (me, data): (Member, DataDir),
+    started: Instant,
+    mut view: watch::Receiver<View>,
+) -> anyhow::Result<()> {
+    while started.elapsed() < STRANGERS_WITHIN {
+        let placement = placement.load();
+        {
+            let view = view.borrow_and_update();
+            let others = placement.members.iter().filter(|member| member.id != me.id);
+            let among_friends = others.clone().any(|member| view.is_alive(&member.id));
+            if among_friends {
+                return Ok(());
+            }
+            if let Some(foreign) = &view.foreign {
+                if !data.was_member() {
+                    tracing::warn!(
+                        mine = %placement.cluster, theirs = %foreign.cluster,
+                        "no other member joined the cluster that this node formed; joining the cluster of \
+                         the others"
+                    );
+                    data.forget_placement()?;
+                    return Err(StartAgain.into());
+                }
+                bail!(
+                    "the data directory belongs to cluster {}, but the node at {} belongs to cluster {}: \
+                     check --cluster.join and --data-dir; to join that cluster, start this node with an \
+                     empty --data-dir",
+                    placement.cluster,
+                    foreign.address,
+                    foreign.cluster
+                );
+            }
+        }
+        if let Ok(Err(_)) = tokio::time::timeout(Duration::from_secs(1), view.changed()).await {
+            return Ok(());
+        }
+    }
+    Ok(())
+}

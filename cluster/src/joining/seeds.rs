@@ -1,0 +1,96 @@
+//! The addresses that `--cluster.join` leads to.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use saturn_ring::{Liveness, Member, MemberState};
+use tokio::sync::{mpsc, watch};
+
+use crate::membership::gossip::{GossipRequest, View};
+
+/// How often names of the join list are looked up while members are missing.
+const RESOLVE_SOON: Duration = Duration::from_secs(5);
+/// How often else: their addresses may change.
+const RESOLVE_EVERY: Duration = Duration::from_secs(60);
+/// How long a look-up may take.
+const RESOLVE_WITHIN: Duration = Duration::from_secs(5);
+
+/// Where the join list leads to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Seeds {
+    /// All addresses of all entries.
+    pub(crate) addresses: Vec<SocketAddr>,
+    /// Entries that never led anywhere.
+    pub(crate) unresolved: Vec<String>,
+}
+
+/// Resolves the names of the join list again and again: their addresses change, and a name may have many members'
+/// addresses.
+pub(crate) struct Names {
+    join: Vec<String>,
+    me: Member,
+    /// What each entry last led to.
+    found: Vec<Vec<SocketAddr>>,
+}
+
+impl Names {
+    pub(crate) fn new(join: Vec<String>, me: Member) -> Self {
+        Self { found: vec![Vec::new(); join.len()], join, me }
+    }
+
+    /// Resolves all entries in parallel. An entry that cannot be resolved keeps its previous addresses.
+    pub(crate) async fn look_up(&mut self) -> Seeds {
+        let look_up = |entry| tokio::time::timeout(RESOLVE_WITHIN, tokio::net::lookup_host(entry));
+        let answers = futures::future::join_all(self.join.iter().map(look_up)).await;
+        let is_ipv6 = self.me.gossip_addr.is_ipv6();
+        for ((entry, found), answer) in self.join.iter().zip(&mut self.found).zip(answers) {
+            let error = match answer {
+                Ok(Ok(addresses)) => {
+                    // A host may have addresses of the other family, too, on which nobody listens.
+                    let (alike, others): (Vec<_>, Vec<_>) =
+                        addresses.partition(|address| address.is_ipv6() == is_ipv6);
+                    *found = if alike.is_empty() { others } else { alike };
+                    continue;
+                }
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("no answer within {RESOLVE_WITHIN:?}"),
+            };
+            tracing::info!(entry, error, "cannot resolve an entry of --cluster.join");
+        }
+        let mut addresses: Vec<SocketAddr> = self.found.iter().flatten().copied().collect();
+        addresses.sort_unstable();
+        addresses.dedup();
+        let never = self.join.iter().zip(&self.found).filter(|(_, found)| found.is_empty());
+        Seeds { addresses, unresolved: never.map(|(entry, _)| entry.clone()).collect() }
+    }
+
+    /// Goes on for ever, more often while members are missing.
+    pub(crate) async fn follow(
+        mut self,
+        seeds: watch::Sender<Seeds>,
+        view: watch::Receiver<View>,
+        gossip: mpsc::Sender<GossipRequest>,
+    ) {
+        if self.join.is_empty() {
+            return std::future::pending().await;
+        }
+        loop {
+            let now = self.look_up().await;
+            let are_all_there = {
+                let view = view.borrow();
+                let is_alive = |state: &&MemberState| state.liveness != Liveness::Down;
+                let alive: BTreeSet<SocketAddr> =
+                    view.members.iter().filter(is_alive).map(|state| state.member.gossip_addr).collect();
+                alive.len() > 1 && now.addresses.iter().all(|seed| alive.contains(seed))
+            };
+            if *seeds.borrow() != now {
+                if gossip.send(GossipRequest::SetSeeds(now.addresses.clone())).await.is_err() {
+                    return; // The node ends.
+                }
+                seeds.send_replace(now);
+            }
+            tokio::time::sleep(if are_all_there { RESOLVE_EVERY } else { RESOLVE_SOON }).await;
+        }
+    }
+}
