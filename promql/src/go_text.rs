@@ -179,43 +179,48 @@ fn parse_integer(text: &str) -> Option<i64> {
 }
 
 /// Go's `strconv.Quote`.
-pub(crate) fn quote(bytes: &[u8]) -> String {
-    let mut quoted = String::from('"');
-    for chunk in bytes.utf8_chunks() {
+pub fn quote(text: impl AsRef<[u8]>) -> String {
+    quote_as(text, '"', is_printable)
+}
+
+/// A text between two marks. Characters that are not `shown` become escapes.
+pub fn quote_as(text: impl AsRef<[u8]>, mark: char, shown: fn(char) -> bool) -> String {
+    let mut quoted = String::from(mark);
+    for chunk in text.as_ref().utf8_chunks() {
         for c in chunk.valid().chars() {
-            quote_char(&mut quoted, c);
+            match c {
+                '\u{7}' => quoted.push_str("\\a"),
+                '\u{8}' => quoted.push_str("\\b"),
+                '\u{c}' => quoted.push_str("\\f"),
+                '\n' => quoted.push_str("\\n"),
+                '\r' => quoted.push_str("\\r"),
+                '\t' => quoted.push_str("\\t"),
+                '\u{b}' => quoted.push_str("\\v"),
+                _ if c == mark || c == '\\' => quoted.extend(['\\', c]),
+                _ if shown(c) => quoted.push(c),
+                _ => quoted.push_str(&match u32::from(c) {
+                    code @ 0..0x80 => format!("\\x{code:02x}"),
+                    code @ 0x80..0x1_0000 => format!("\\u{code:04x}"),
+                    code => format!("\\U{code:08x}"),
+                }),
+            }
         }
         for byte in chunk.invalid() {
             write!(quoted, "\\x{byte:02x}").expect("writing to a String succeeds");
         }
     }
-    quoted.push('"');
+    quoted.push(mark);
     quoted
 }
 
-fn quote_char(quoted: &mut String, c: char) {
-    let printable = c == ' ' || (!c.is_control() && !c.is_whitespace());
-    match c {
-        '\\' => quoted.push_str("\\\\"),
-        '"' => quoted.push_str("\\\""),
-        '\u{7}' => quoted.push_str("\\a"),
-        '\u{8}' => quoted.push_str("\\b"),
-        '\u{c}' => quoted.push_str("\\f"),
-        '\n' => quoted.push_str("\\n"),
-        '\r' => quoted.push_str("\\r"),
-        '\t' => quoted.push_str("\\t"),
-        '\u{b}' => quoted.push_str("\\v"),
-        _ if printable => quoted.push(c),
-        _ => {
-            let code = u32::from(c);
-            let escape = match code {
-                0..0x80 => format!("\\x{code:02x}"),
-                0x80..0x1_0000 => format!("\\u{code:04x}"),
-                _ => format!("\\U{code:08x}"),
-            };
-            quoted.push_str(&escape);
-        }
-    }
+/// Whether Go shows a character as it is: neither space, except the common one, nor invisible.
+pub fn is_printable(c: char) -> bool {
+    let invisible = matches!(
+        c,
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}'
+            | '\u{e000}'..='\u{f8ff}'
+    );
+    c == ' ' || !(c.is_control() || c.is_whitespace() || invisible)
 }
 
 /// Resolves the escapes of a string literal without its quotes. The lexer has checked them.

@@ -43,7 +43,7 @@ pub use eval::{
     is_same_in_every_range, selector_requests,
 };
 pub use functions::{Function, FunctionId, Variadic, function_named};
-pub use go_text::{format_value, push_value};
+pub use go_text::{format_value, is_printable, push_value, quote, quote_as};
 pub use histogram::{HistogramBucket, histogram_buckets, histogram_difference, histogram_sum};
 pub use limits::ParseLimits;
 pub use span::{LineColumn, Span};

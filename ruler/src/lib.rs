@@ -8,3 +8,4 @@
 pub mod alertmanager;
 pub mod rules;
 pub mod template;
+mod yaml;

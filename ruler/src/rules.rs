@@ -28,7 +28,6 @@ mod sending;
 mod serial;
 mod state;
 mod testing;
-mod yaml;
 
 pub use alert::{Alert, AlertState, Alerts};
 pub use api::{
@@ -40,10 +39,12 @@ pub use explain::{Condition, Explanation};
 pub use group::{Alerting, Group, Rule, RuleKind, namespaces_to_yaml};
 pub use lint::{Surveyed, Warning};
 pub use load::{RuleFile, parse_group, parse_rule_file};
-pub use mistake::{Mistake, Position};
+pub use mistake::Mistake;
 pub use ranges::instants;
 pub use rows::StateRow;
 pub use schedule::{CATCH_UP_MS_MAX, Missed, Schedule};
 pub use sending::{ALERTS_PER_REQUEST_MAX, PostedAlert, Sending, alerts_to_send};
 pub use state::{AlertChange, Changes, GroupState, Health, RuleState, SeriesChange};
 pub use testing::{Explain, TestFailure, TestFile, TestReport, parse_test_file};
+
+pub use crate::yaml::Position;

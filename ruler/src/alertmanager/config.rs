@@ -6,9 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use super::go_text::quote;
+use saturn_promql::quote;
+
 use super::intervals::NamedInterval;
-use super::yaml::{self, Decoder, Key, Node};
+use super::yaml::{self, Decoder, Key};
+use crate::yaml::Node;
 
 mod common;
 mod global;

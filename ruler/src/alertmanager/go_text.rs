@@ -1,48 +1,11 @@
 //! Texts as Go writes them, for error messages and keys that users compare with those of an Alertmanager.
 
-use std::fmt::Write;
-
 use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::ErrorKind;
 use saturn_model::translate_re2;
 
 /// Largest compiled regular expression, in bytes of automaton.
 const REGEX_SIZE_BYTES_MAX: usize = 10 << 20;
-
-/// Go's `strconv.Quote`.
-pub(crate) fn quote(text: &str) -> String {
-    let mut quoted = String::with_capacity(text.len() + 2);
-    quoted.push('"');
-    for c in text.chars() {
-        match c {
-            '"' | '\\' => quoted.extend(['\\', c]),
-            '\u{7}' => quoted.push_str("\\a"),
-            '\u{8}' => quoted.push_str("\\b"),
-            '\u{c}' => quoted.push_str("\\f"),
-            '\n' => quoted.push_str("\\n"),
-            '\r' => quoted.push_str("\\r"),
-            '\t' => quoted.push_str("\\t"),
-            '\u{b}' => quoted.push_str("\\v"),
-            '\0'..='\u{1f}' | '\u{7f}' => push_code(&mut quoted, "\\x", 2, c),
-            // Format characters and spaces other than ` ` count as not printable in Go.
-            '\u{80}'..='\u{a0}'
-            | '\u{ad}'
-            | '\u{2000}'..='\u{200f}'
-            | '\u{2028}'..='\u{202f}'
-            | '\u{feff}' => {
-                push_code(&mut quoted, "\\u", 4, c);
-            }
-            _ => quoted.push(c),
-        }
-    }
-    quoted.push('"');
-    quoted
-}
-
-fn push_code(quoted: &mut String, prefix: &str, digits: usize, c: char) {
-    // Writing to a `String` never fails.
-    let _ = write!(quoted, "{prefix}{:0digits$x}", u32::from(c));
-}
 
 /// Go's `strconv.Unquote` for a text in double quotes; none if Go refuses it.
 pub(crate) fn unquote(quoted: &str) -> Option<String> {
@@ -128,6 +91,8 @@ fn operator_at(pattern: &str, offset: usize) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use saturn_promql::quote;
+
     use super::*;
 
     #[test]

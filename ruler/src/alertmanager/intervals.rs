@@ -10,7 +10,8 @@ use jiff::civil::DateTime;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use saturn_model::TimestampMs;
 
-use super::yaml::{self, Decoder, InvalidConfig, Key, Node};
+use super::yaml::{self, Decoder, InvalidConfig, Key};
+use crate::yaml::Node;
 
 const WEEKDAYS: [&str; 7] = ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
 const MONTHS: [&str; 12] = [
@@ -209,7 +210,7 @@ fn range(text: &str, member: impl Fn(&str) -> Result<i64, String>) -> Result<Ran
 
 /// Go's `strconv.Atoi`.
 fn number(text: &str) -> Result<i64, String> {
-    text.parse().map_err(|_| format!("strconv.Atoi: parsing {}: invalid syntax", super::go_text::quote(text)))
+    text.parse().map_err(|_| format!("strconv.Atoi: parsing {}: invalid syntax", saturn_promql::quote(text)))
 }
 
 /// The place of a name in a list, from 0.

@@ -8,6 +8,7 @@ use std::fmt;
 
 use regex::Regex;
 use saturn_model::MatchOp;
+use saturn_promql::quote;
 use serde::{Deserialize, Serialize};
 
 use super::go_text;
@@ -123,7 +124,7 @@ impl Eq for Matcher {}
 impl fmt::Display for Matcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.name.contains(utf8::is_reserved) {
-            return write!(f, "{}{}{}", go_text::quote(&self.name), self.op, go_text::quote(&self.value));
+            return write!(f, "{}{}{}", quote(&self.name), self.op, quote(&self.value));
         }
         let value = self.value.replace('\\', "\\\\").replace('\n', "\\n").replace('"', "\\\"");
         write!(f, "{}{}\"{value}\"", self.name, self.op)

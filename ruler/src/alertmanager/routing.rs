@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use saturn_promql::quote;
+
 use super::config::{Config, Route};
-use super::go_text::quote;
 use super::matchers::{LabelSet, Matcher, format_matchers};
 
 /// The routes of a configuration with everything that they inherit, the root first.

@@ -6,37 +6,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use saturn_promql::parse_duration;
-use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
+use saturn_promql::{parse_duration, quote};
 
-use super::go_text;
+use crate::yaml::{self, Node, Value};
 
-/// Most values of a document, those behind aliases counted each time.
-const NODES_MAX: usize = 200_000;
-/// Deepest nesting.
-const DEPTH_MAX: usize = 100;
+/// Most bytes that a document may take, aliases written out.
+const BYTES_MAX: usize = 16 << 20;
 
 /// Why a configuration cannot be used. The texts are Alertmanager's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidConfig(pub String);
-
-/// A value and where it is.
-#[derive(Clone, Debug)]
-pub(crate) struct Node {
-    /// Its number in the document.
-    pub(crate) id: usize,
-    pub(crate) line: usize,
-    pub(crate) value: Value,
-}
-
-/// What a [`Node`] holds. Scalars stay text until somebody wants a type.
-#[derive(Clone, Debug)]
-pub(crate) enum Value {
-    Scalar { text: String, plain: bool },
-    List(Vec<Node>),
-    Map(Vec<(Node, Node)>),
-}
 
 /// What a plain scalar means in YAML 1.1.
 #[derive(Clone, Debug, PartialEq)]
@@ -57,10 +37,6 @@ impl Node {
         }
     }
 
-    pub(crate) fn is_null(&self) -> bool {
-        self.scalar() == Some(Scalar::Null)
-    }
-
     /// The value as JSON has it, for those parts of a configuration that may hold anything.
     pub(crate) fn to_json(&self) -> serde_json::Value {
         match &self.value {
@@ -74,18 +50,13 @@ impl Node {
             Value::List(items) => items.iter().map(Node::to_json).collect(),
             // Keys that are no texts, such as `n`, which is `false`, are left out.
             Value::Map(entries) => {
-                let texts = merged(entries).into_iter().filter_map(|(key, value)| match key.scalar() {
+                let texts = entries.iter().filter_map(|(key, value)| match key.scalar() {
                     Some(Scalar::Text(text)) => Some((text.to_owned(), value.to_json())),
                     _ => None,
                 });
                 texts.collect()
             }
         }
-    }
-
-    /// The text as written; empty for a list or a map.
-    pub(crate) fn text(&self) -> &str {
-        if let Value::Scalar { text, .. } = &self.value { text } else { "" }
     }
 }
 
@@ -134,99 +105,9 @@ fn number(text: &str) -> Option<Scalar<'_>> {
 
 /// Reads the first document of a text; none if it is empty.
 pub(crate) fn parse(text: &str) -> Result<Option<Node>, String> {
-    let mut builder = Builder::default();
-    for next in Parser::new_from_str(text) {
-        let (event, span) =
-            next.map_err(|error| format!("yaml: line {}: {}", error.marker().line(), error.info()))?;
-        if matches!(event, Event::DocumentEnd { .. }) {
-            break;
-        }
-        builder.event(&event, span.start.line())?;
-    }
-    Ok(builder.root)
-}
-
-/// Builds the tree from the parser's events.
-#[derive(Default)]
-struct Builder {
-    nodes: usize,
-    open: Vec<(Node, usize)>,
-    anchors: BTreeMap<usize, Node>,
-    root: Option<Node>,
-}
-
-impl Builder {
-    fn event(&mut self, event: &Event<'_>, line: usize) -> Result<(), String> {
-        let (value, anchor) = match event {
-            Event::Scalar { value: text, style, anchor_id: anchor, .. } => (
-                Value::Scalar { text: text.to_string(), plain: matches!(style, ScalarStyle::Plain { .. }) },
-                *anchor,
-            ),
-            Event::SequenceStart { anchor_id: anchor, .. } => (Value::List(Vec::new()), *anchor),
-            Event::MappingStart { anchor_id: anchor, .. } => (Value::Map(Vec::new()), *anchor),
-            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
-                if let Some((node, anchor)) = self.open.pop() {
-                    self.close(node, anchor);
-                }
-                return Ok(());
-            }
-            Event::Alias { anchor_id: anchor, .. } => {
-                let node = self.anchors.get(anchor).cloned();
-                let node = node.ok_or_else(|| format!("yaml: line {line}: unknown anchor referenced"))?;
-                self.count(size(&node))?;
-                self.close(node, 0);
-                return Ok(());
-            }
-            _ => return Ok(()),
-        };
-        self.count(1)?;
-        let is_scalar = matches!(value, Value::Scalar { .. });
-        let node = Node { id: self.nodes, line, value };
-        if is_scalar {
-            self.close(node, anchor);
-        } else if self.open.len() == DEPTH_MAX {
-            return Err(format!("yaml: line {line}: exceeded max depth of {DEPTH_MAX}"));
-        } else {
-            self.open.push((node, anchor));
-        }
-        Ok(())
-    }
-
-    fn count(&mut self, nodes: usize) -> Result<(), String> {
-        self.nodes += nodes;
-        if self.nodes > NODES_MAX {
-            Err("yaml: document contains excessive aliasing".to_owned())
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Puts a complete value where it belongs. A key waits in its map beside a null until its value comes.
-    fn close(&mut self, node: Node, anchor: usize) {
-        if anchor != 0 {
-            self.anchors.insert(anchor, node.clone());
-        }
-        match self.open.last_mut() {
-            None => self.root = Some(node),
-            Some((Node { value: Value::List(items), .. }, _)) => items.push(node),
-            Some((Node { value: Value::Map(entries), .. }, _)) => match entries.last_mut() {
-                Some((_, value)) if value.id == 0 => *value = node,
-                _ => {
-                    let waiting = Value::Scalar { text: String::new(), plain: true };
-                    let line = node.line;
-                    entries.push((node, Node { id: 0, line, value: waiting }));
-                }
-            },
-            Some(_) => {}
-        }
-    }
-}
-
-fn size(node: &Node) -> usize {
-    1 + match &node.value {
-        Value::Scalar { .. } => 0,
-        Value::List(items) => items.iter().map(size).sum(),
-        Value::Map(entries) => entries.iter().map(|(key, value)| size(key) + size(value)).sum(),
+    match yaml::read(text, BYTES_MAX) {
+        Ok(document) => Ok(document.root),
+        Err(malformed) => Err(format!("yaml: line {}: {}", malformed.at.line, malformed.text)),
     }
 }
 
@@ -278,7 +159,7 @@ impl Decoder {
             Value::Scalar { .. } => format!(" `{text}`"),
             _ => String::new(),
         };
-        self.errors.push(format!("line {}: cannot unmarshal {tag}{shown} into {wanted}", node.line));
+        self.errors.push(format!("line {}: cannot unmarshal {tag}{shown} into {wanted}", node.at.line));
     }
 
     /// Passes each key and value of a map to `read`, in their order. Whether the map is there and nothing in it had
@@ -297,12 +178,13 @@ impl Decoder {
             return Ok(false);
         };
         let mut seen = BTreeSet::new();
-        for (key, value) in merged(entries) {
+        for (key, value) in entries {
             let name = key.text();
             if !seen.insert(name) {
-                self.errors.push(format!("line {}: field {name} already set in type {type_name}", key.line));
+                self.errors
+                    .push(format!("line {}: field {name} already set in type {type_name}", key.at.line));
             } else if read(self, name, value)? == Key::Unknown {
-                self.errors.push(format!("line {}: field {name} not found in type {type_name}", key.line));
+                self.errors.push(format!("line {}: field {name} not found in type {type_name}", key.at.line));
             }
         }
         Ok(self.errors.len() == before)
@@ -392,35 +274,11 @@ fn duration_error(text: &str, otherwise: &str) -> String {
             break;
         }
         if !["ms", "s", "m", "h", "d", "w", "y"].contains(&unit) {
-            return format!("unknown unit {} in duration {}", go_text::quote(unit), go_text::quote(text));
+            return format!("unknown unit {} in duration {}", quote(unit), quote(text));
         }
         rest = next;
     }
     otherwise.to_owned()
-}
-
-/// The entries of a map with those that `<<` brings in, which its own keys override.
-fn merged(entries: &[(Node, Node)]) -> Vec<(&Node, &Node)> {
-    let is_merge = |key: &Node| matches!(&key.value, Value::Scalar { text, plain: true } if text == "<<");
-    let mut own: Vec<(&Node, &Node)> =
-        entries.iter().filter(|(key, _)| !is_merge(key)).map(|(key, value)| (key, value)).collect();
-    for (_, value) in entries.iter().filter(|(key, _)| is_merge(key)) {
-        let sources = if let Value::List(items) = &value.value {
-            items.as_slice()
-        } else {
-            std::slice::from_ref(value)
-        };
-        for source in sources {
-            if let Value::Map(more) = &source.value {
-                for (key, value) in merged(more) {
-                    if !own.iter().any(|(other, _)| other.text() == key.text()) {
-                        own.push((key, value));
-                    }
-                }
-            }
-        }
-    }
-    own
 }
 
 /// Writes a document back, with `<secret>` in place of each secret.
@@ -462,7 +320,7 @@ fn write_node(node: &Node, secrets: &BTreeSet<usize>, indent: usize, text: &mut 
             if indent > 0 {
                 text.push('\n');
             }
-            for (key, value) in merged(entries) {
+            for (key, value) in entries {
                 let mut written = String::new();
                 write_node(value, secrets, indent + 1, &mut written);
                 let space = if written.starts_with('\n') { "" } else { " " };

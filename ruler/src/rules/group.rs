@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use saturn_promql::format_duration;
 use serde::{Serialize, Serializer};
 
-use super::mistake::Position;
+use crate::yaml::Position;
 
 /// Rules that are evaluated one after the other, at the same times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

@@ -8,7 +8,7 @@ use saturn_promql::{format_duration, parse};
 use serde::Serialize;
 
 use super::group::{Group, Rule, RuleKind};
-use super::mistake::Position;
+use crate::yaml::Position;
 
 /// Functions that need two samples in their range.
 const OF_TWO_SAMPLES: [&str; 7] = ["rate", "increase", "irate", "delta", "idelta", "deriv", "predict_linear"];

@@ -9,9 +9,12 @@ use saturn_model::METRIC_NAME;
 use saturn_promql::{parse, parse_duration};
 
 use super::group::{Alerting, Group, Rule, RuleKind};
-use super::mistake::{Mistake, Position};
-use super::yaml::{self, Content, Entry, Node};
+use super::mistake::Mistake;
 use crate::template::check_rule_template;
+use crate::yaml::{self, Document, Node, Position, Value};
+
+/// Most bytes that a file may take, aliases written out.
+const BYTES_MAX: usize = 64 << 20;
 
 const GROUP_KEYS: [&str; 9] = [
     "name",
@@ -39,12 +42,13 @@ pub struct RuleFile {
 
 /// Reads a rule file.
 pub fn parse_rule_file(text: &str) -> Result<RuleFile, Vec<Mistake>> {
-    let document = yaml::read(text);
-    let mut reader = Reader { mistakes: document.mistakes };
-    let root = document.root.map(|root| reader.mapping(root, &["groups", "namespace"])).unwrap_or_default();
+    let document = read(text)?;
+    let mut reader = Reader::default();
+    let root =
+        document.root.as_ref().map(|root| reader.mapping(root, &["groups", "namespace"])).unwrap_or_default();
     let (root, mut namespace): (Vec<_>, Vec<_>) = root.into_iter().partition(|entry| entry.key == "groups");
     let namespace = namespace.pop().map(|entry| reader.text(entry.value)).filter(|name| !name.is_empty());
-    let groups = root.into_iter().flat_map(|entry| reader.list(entry.value)).collect::<Vec<Node>>();
+    let groups = root.into_iter().flat_map(|entry| reader.list(entry.value)).collect::<Vec<&Node>>();
     let groups: Vec<GroupNode> = groups.into_iter().map(|node| reader.group(node)).collect();
     if reader.mistakes.is_empty() {
         check_groups(&groups, &mut reader.mistakes);
@@ -60,9 +64,9 @@ pub fn parse_rule_file(text: &str) -> Result<RuleFile, Vec<Mistake>> {
 
 /// Reads one group, as the configuration API takes it. Unlike one in a file, it needs a name and rules.
 pub fn parse_group(text: &str) -> Result<Group, Vec<Mistake>> {
-    let document = yaml::read(text);
-    let mut reader = Reader { mistakes: document.mistakes };
-    let node = document.root.map(|root| reader.group(root)).unwrap_or_default();
+    let document = read(text)?;
+    let mut reader = Reader::default();
+    let node = document.root.as_ref().map(|root| reader.group(root)).unwrap_or_default();
     if !reader.mistakes.is_empty() {
         return Err(reader.mistakes);
     }
@@ -77,6 +81,18 @@ pub fn parse_group(text: &str) -> Result<Group, Vec<Mistake>> {
     check_groups(&groups, &mut reader.mistakes);
     let [node] = groups;
     if reader.mistakes.is_empty() { Ok(node.group) } else { Err(reader.mistakes) }
+}
+
+fn read(text: &str) -> Result<Document, Vec<Mistake>> {
+    yaml::read(text, BYTES_MAX)
+        .map_err(|error| vec![Mistake::new(error.at, format!("invalid YAML: {}", error.text))])
+}
+
+/// A key of a mapping, with its value.
+struct Entry<'a> {
+    at: Position,
+    key: &'a str,
+    value: &'a Node,
 }
 
 /// A group and the places of its parts.
@@ -104,6 +120,7 @@ struct RuleNode {
 }
 
 /// Turns nodes into values and collects what is wrong with their form.
+#[derive(Default)]
 struct Reader {
     mistakes: Vec<Mistake>,
 }
@@ -114,12 +131,12 @@ impl Reader {
     }
 
     /// The entries of a mapping with known keys.
-    fn mapping(&mut self, node: Node, known: &[&str]) -> Vec<Entry> {
+    fn mapping<'a>(&mut self, node: &'a Node, known: &[&str]) -> Vec<Entry<'a>> {
         let mut entries = self.any_mapping(node);
         entries.retain(|entry| {
-            let is_known = known.contains(&entry.key.as_str());
+            let is_known = known.contains(&entry.key);
             if !is_known {
-                let near = known.iter().find(|name| strsim::damerau_levenshtein(name, &entry.key) <= 2);
+                let near = known.iter().find(|name| strsim::damerau_levenshtein(name, entry.key) <= 2);
                 let hint = near.map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
                 self.complain(entry.at, format!("unknown key {:?}{hint}", entry.key));
             }
@@ -128,32 +145,44 @@ impl Reader {
         entries
     }
 
-    fn any_mapping(&mut self, node: Node) -> Vec<Entry> {
-        match node.content {
-            Content::Mapping(entries) => entries,
-            Content::Null => Vec::new(),
-            _ => {
+    /// The entries of a mapping, each key once.
+    fn any_mapping<'a>(&mut self, node: &'a Node) -> Vec<Entry<'a>> {
+        let Value::Map(pairs) = &node.value else {
+            if !node.is_null() {
                 self.complain(node.at, "expected keys with values");
-                Vec::new()
+            }
+            return Vec::new();
+        };
+        let (mut entries, mut seen) = (Vec::new(), BTreeMap::new());
+        for (key, value) in pairs {
+            let (at, name) = (key.at, if key.is_null() { "" } else { key.text() });
+            if !matches!(key.value, Value::Scalar { .. }) {
+                self.complain(at, "a key must be a text");
+            } else if let Some(line) = seen.get(name) {
+                self.complain(at, format!("key {name:?} is already set at line {line}"));
+            } else {
+                seen.insert(name, at.line);
+                entries.push(Entry { at, key: name, value });
             }
         }
+        entries
     }
 
-    fn list(&mut self, node: Node) -> Vec<Node> {
-        match node.content {
-            Content::List(nodes) => nodes,
-            Content::Null => Vec::new(),
+    fn list<'a>(&mut self, node: &'a Node) -> &'a [Node] {
+        match &node.value {
+            Value::List(nodes) => nodes,
+            _ if node.is_null() => &[],
             _ => {
                 self.complain(node.at, "expected a list");
-                Vec::new()
+                &[]
             }
         }
     }
 
-    fn text(&mut self, node: Node) -> String {
-        match node.content {
-            Content::Text(text) => text,
-            Content::Null => String::new(),
+    fn text(&mut self, node: &Node) -> String {
+        match &node.value {
+            _ if node.is_null() => String::new(),
+            Value::Scalar { text, .. } => text.clone(),
             _ => {
                 self.complain(node.at, "expected a text");
                 String::new()
@@ -161,14 +190,14 @@ impl Reader {
         }
     }
 
-    fn texts(&mut self, node: Node) -> BTreeMap<String, String> {
+    fn texts(&mut self, node: &Node) -> BTreeMap<String, String> {
         let entries = self.any_mapping(node);
-        entries.into_iter().map(|entry| (entry.key, self.text(entry.value))).collect()
+        entries.into_iter().map(|entry| (entry.key.to_owned(), self.text(entry.value))).collect()
     }
 
     /// A duration in milliseconds; `None` if the key has no value.
-    fn duration(&mut self, node: Node) -> Option<i64> {
-        if matches!(node.content, Content::Null) {
+    fn duration(&mut self, node: &Node) -> Option<i64> {
+        if node.is_null() {
             return None;
         }
         let at = node.at;
@@ -187,9 +216,9 @@ impl Reader {
     }
 
     /// A limit; a negative one is none.
-    fn limit(&mut self, node: Node) -> usize {
+    fn limit(&mut self, node: &Node) -> usize {
         let at = node.at;
-        if matches!(node.content, Content::Null) {
+        if node.is_null() {
             return 0;
         }
         let text = self.text(node);
@@ -202,7 +231,7 @@ impl Reader {
         }
     }
 
-    fn flag(&mut self, node: Node) -> bool {
+    fn flag(&mut self, node: &Node) -> bool {
         let at = node.at;
         match self.text(node).as_str() {
             "true" => true,
@@ -214,12 +243,12 @@ impl Reader {
         }
     }
 
-    fn group(&mut self, node: Node) -> GroupNode {
+    fn group(&mut self, node: &Node) -> GroupNode {
         let mut read = GroupNode { at: node.at, ..GroupNode::default() };
         let group = &mut read.group;
         let mut old_offset = None;
         for Entry { key, value, .. } in self.mapping(node, &GROUP_KEYS) {
-            match key.as_str() {
+            match key {
                 "name" => group.name = self.text(value),
                 "interval" => group.interval_ms = self.duration(value).filter(|interval| *interval > 0),
                 "query_offset" => group.query_offset_ms = self.duration(value),
@@ -228,11 +257,10 @@ impl Reader {
                 "limit" => group.limit = self.limit(value),
                 "labels" => group.labels = self.texts(value),
                 "source_tenants" => {
-                    group.source_tenants =
-                        self.list(value).into_iter().map(|tenant| self.text(tenant)).collect();
+                    group.source_tenants = self.list(value).iter().map(|tenant| self.text(tenant)).collect();
                 }
                 "align_evaluation_time_on_interval" => group.is_aligned = self.flag(value),
-                _ => read.rules = self.list(value).into_iter().map(|rule| self.rule(rule)).collect(),
+                _ => read.rules = self.list(value).iter().map(|rule| self.rule(rule)).collect(),
             }
         }
         group.query_offset_ms = group.query_offset_ms.or(old_offset);
@@ -240,15 +268,15 @@ impl Reader {
         read
     }
 
-    fn rule(&mut self, node: Node) -> RuleNode {
+    fn rule(&mut self, node: &Node) -> RuleNode {
         let mut rule = RuleNode { at: node.at, ..RuleNode::default() };
         for Entry { key, value, .. } in self.mapping(node, &RULE_KEYS) {
             let at = value.at;
-            if let ("labels" | "annotations", Content::Mapping(entries)) = (key.as_str(), &value.content) {
-                let places = entries.iter().map(|entry| (format!("{key} {}", entry.key), entry.value.at));
+            if let ("labels" | "annotations", Value::Map(entries)) = (key, &value.value) {
+                let places = entries.iter().map(|(name, text)| (format!("{key} {}", name.text()), text.at));
                 rule.texts_at.extend(places);
             }
-            match key.as_str() {
+            match key {
                 "record" => rule.record = (at, self.text(value)),
                 "alert" => rule.alert = (at, self.text(value)),
                 "expr" => rule.expr = (at, self.text(value)),

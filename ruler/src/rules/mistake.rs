@@ -4,20 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-/// A place in a file, both counted from 1; 0 and 0 for what is not there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-pub struct Position {
-    /// Line.
-    pub line: usize,
-    /// Character of the line.
-    pub column: usize,
-}
-
-impl fmt::Display for Position {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.line, self.column)
-    }
-}
+use crate::yaml::Position;
 
 /// One mistake in a rule file.
 ///

@@ -4,9 +4,11 @@ mod call;
 
 use std::fmt::Display;
 
+use saturn_promql::quote;
+
 use super::functions::{Function, Outside};
 use super::html::HtmlWriter;
-use super::print::{Buffer, print_action, quote};
+use super::print::{Buffer, print_action};
 use super::set::TemplateSet;
 use super::syntax::{Branch, Definition, Keyword, Node, Operand, Pipe, Source, Term};
 use super::value::Value;

@@ -13,7 +13,6 @@ use verbs::{Flags, pad};
 
 pub(super) use float::format_float;
 pub(super) use format::sprintf;
-pub(super) use verbs::{is_printable, quote};
 
 /// A text that stops growing beyond the limit. Its writers need not care: whoever asks for the text learns of it.
 #[derive(Default)]

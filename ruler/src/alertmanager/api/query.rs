@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 
 use regex::Regex;
 use saturn_model::{MatchOp, TimestampMs};
+use saturn_promql::quote;
 use serde_json::{Value, json};
 
-use super::super::go_text::{compile_anchored, quote};
+use super::super::go_text::compile_anchored;
 use super::super::matchers::{LabelSet, Matcher, Syntax, parse_matchers};
 use super::super::notifier::{Inhibitor, Notifier, compare_labels};
 use super::super::silences::SilenceState;

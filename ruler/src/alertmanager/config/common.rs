@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::super::go_text::quote;
-use super::super::yaml::{Decoder, Key, Node, Scalar, Value};
+use saturn_promql::quote;
+
+use super::super::yaml::{Decoder, Key, Scalar};
+use crate::yaml::{Node, Value};
 
 /// A text that nobody may read in a log, an error or an answer.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -74,7 +76,7 @@ impl Decoder {
     pub(super) fn file(&mut self, key: &str, node: &Node) -> String {
         let name = self.text(node);
         if !name.is_empty() {
-            self.files.push((key.to_owned(), node.line));
+            self.files.push((key.to_owned(), node.at.line));
         }
         name
     }
@@ -419,7 +421,7 @@ fn decode_headers(decoder: &mut Decoder, node: &Node) -> Result<BTreeMap<String,
                     }
                     values.extend(decoder.texts(value)?.into_iter().map(Secret));
                 }
-                "files" => decoder.files.push((key.to_owned(), value.line)),
+                "files" => decoder.files.push((key.to_owned(), value.at.line)),
                 _ => return Ok(Key::Unknown),
             }
             Ok(Key::Read)

@@ -1,7 +1,8 @@
 //! Defaults for all receivers.
 
-use super::super::yaml::{Decoder, Key, Node};
+use super::super::yaml::{Decoder, Key};
 use super::common::{Credential, HttpClient, Secret, Tls};
+use crate::yaml::Node;
 
 /// The section `global`: defaults for all receivers.
 #[derive(Clone, Debug)]

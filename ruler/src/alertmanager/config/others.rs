@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::super::yaml::{Decoder, Key, Node};
+use super::super::yaml::{Decoder, Key};
 use super::common::HttpClient;
 use super::global::Global;
+use crate::yaml::Node;
 
 /// What the value of a field must be.
 #[derive(Clone, Copy, Debug)]

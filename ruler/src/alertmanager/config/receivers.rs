@@ -2,10 +2,11 @@
 //!
 //! Texts of a channel are templates unless their field says otherwise.
 
-use super::super::yaml::{Decoder, Key, Node};
+use super::super::yaml::{Decoder, Key};
 use super::common::{Credential, HttpClient};
 use super::global::Global;
 use super::others::{self, Other};
+use crate::yaml::Node;
 
 mod chats;
 mod email;

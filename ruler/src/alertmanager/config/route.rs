@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use saturn_model::MatchOp;
+use saturn_promql::quote;
 
-use super::super::go_text::{compile_anchored, quote};
+use super::super::go_text::compile_anchored;
 use super::super::matchers::{LabelSet, Matcher, Syntax, parse_matchers};
-use super::super::yaml::{Decoder, Key, Node};
+use super::super::yaml::{Decoder, Key};
+use crate::yaml::Node;
 
 /// One route as written; what it leaves out comes from its parent.
 #[derive(Clone, Debug, Default)]
@@ -195,8 +197,11 @@ fn matchers(decoder: &mut Decoder, node: &Node) -> Result<Vec<Matcher>, String> 
         let read = parse_matchers(&line, Syntax::Either)?;
         if parse_matchers(&line, Syntax::Utf8).as_ref() != Ok(&read) {
             let better: Vec<String> = read.iter().map(Matcher::to_string).collect();
-            let warning =
-                format!("line {}: matcher {line:?} has the old form: write {}", node.line, better.join(","));
+            let warning = format!(
+                "line {}: matcher {line:?} has the old form: write {}",
+                node.at.line,
+                better.join(",")
+            );
             decoder.warnings.push(warning);
         }
         matchers.extend(read);

@@ -1,8 +1,9 @@
 //! How silences are made, changed and ended.
 
 use saturn_model::{MatchOp, TimestampMs};
+use saturn_promql::quote;
 
-use super::super::go_text::{compile_regex, quote};
+use super::super::go_text::compile_regex;
 use super::super::matchers::Matcher;
 use super::super::silences::{Silence, SilenceState};
 use super::super::state::{Change, Draft, Key, Record, State};

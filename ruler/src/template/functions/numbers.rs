@@ -1,6 +1,8 @@
 //! Numbers, durations and times as people read them.
 
-use crate::template::print::{format_float, quote};
+use saturn_promql::quote;
+
+use crate::template::print::format_float;
 use crate::template::time::Time;
 use crate::template::value::{IntegerKind, TextKind, Value};
 

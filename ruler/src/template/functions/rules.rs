@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use saturn_promql::{InvalidDuration, parse_duration};
+use saturn_promql::{InvalidDuration, parse_duration, quote};
 
 use super::Parameter::{Any, Sample, Samples, Text};
 use super::texts::{WordRest, escape_query, regex, strip_domain, strip_port, title};
 use super::{Function, fixed, numbers, open, text};
-use crate::template::print::quote;
 use crate::template::value::{ListKind, MapKind, TextKind, Value};
 
 pub(in crate::template) const FUNCTIONS: &[Function] = &[

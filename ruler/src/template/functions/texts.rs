@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::ErrorKind;
 use saturn_model::translate_re2;
+use saturn_promql::is_printable;
 
 use super::Meter;
 use crate::template::limits::{NESTING_MAX, REGEX_BYTES_MAX};
-use crate::template::print::is_printable;
 
 /// Escapes what has a meaning in HTML.
 pub(in crate::template) fn escape_html(text: &str) -> String {

@@ -1,6 +1,6 @@
 //! Where in an HTML document a place is: what a browser would take the next characters for.
 
-use crate::template::print::quote;
+use saturn_promql::quote;
 
 /// A place in a document.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -262,5 +262,5 @@ impl std::fmt::Display for Context {
 /// Text as errors quote it.
 pub(super) fn shown(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
-    quote(&text.chars().take(32).collect::<String>())
+    quote(text.chars().take(32).collect::<String>())
 }

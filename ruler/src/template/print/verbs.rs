@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use saturn_promql::{is_printable, quote, quote_as};
+
 use super::float::format_float;
 
 /// What stands between `%` and the verb, and the verb.
@@ -67,7 +69,7 @@ pub(super) fn text(text: &str, flags: &Flags) -> Option<String> {
         'q' if flags.sharp && !cut().contains(|c: char| c == '`' || (c.is_control() && c != '\t')) => {
             Some(pad(&format!("`{}`", cut()), flags))
         }
-        'q' if flags.plus => Some(pad(&quote_as(cut(), '"', char::is_ascii), flags)),
+        'q' if flags.plus => Some(pad(&quote_as(cut(), '"', is_visible_ascii), flags)),
         'q' => Some(pad(&quote(cut()), flags)),
         'x' | 'X' => Some(hexadecimal(text, flags)),
         _ => None,
@@ -104,9 +106,9 @@ pub(super) fn integer(value: i64, unsigned: bool, flags: &Flags) -> Option<Strin
         'X' => format!("{magnitude:X}"),
         'c' => return Some(pad(&character(value).to_string(), flags)),
         'q' if flags.plus => {
-            return Some(pad(&quote_as(&character(value).to_string(), '\'', char::is_ascii), flags));
+            return Some(pad(&quote_as(character(value).to_string(), '\'', is_visible_ascii), flags));
         }
-        'q' => return Some(pad(&quote_as(&character(value).to_string(), '\'', |_| true), flags)),
+        'q' => return Some(pad(&quote_as(character(value).to_string(), '\'', is_printable), flags)),
         'U' => return Some(unicode(value, flags)),
         _ => return None,
     };
@@ -171,44 +173,6 @@ pub(super) fn float(value: f64, flags: &Flags) -> Option<String> {
     Some(pad(&format!("{sign}{digits}"), flags))
 }
 
-/// Go's `strconv.Quote`.
-pub(in crate::template) fn quote(text: &str) -> String {
-    quote_as(text, '"', |_| true)
-}
-
-/// Quotes a text; characters that are not `allowed` are escaped even if they can be printed.
-fn quote_as(text: &str, quote: char, allowed: impl Fn(&char) -> bool) -> String {
-    let mut quoted = String::with_capacity(text.len() + 2);
-    quoted.push(quote);
-    for c in text.chars() {
-        match c {
-            '\\' => quoted.push_str("\\\\"),
-            '\u{7}' => quoted.push_str("\\a"),
-            '\u{8}' => quoted.push_str("\\b"),
-            '\u{c}' => quoted.push_str("\\f"),
-            '\n' => quoted.push_str("\\n"),
-            '\r' => quoted.push_str("\\r"),
-            '\t' => quoted.push_str("\\t"),
-            '\u{b}' => quoted.push_str("\\v"),
-            c if c == quote => quoted.extend(['\\', c]),
-            c if is_printable(c) && allowed(&c) => quoted.push(c),
-            c => quoted.push_str(&match u32::from(c) {
-                code @ 0..0x80 => format!("\\x{code:02x}"),
-                code @ 0x80..0x1_0000 => format!("\\u{code:04x}"),
-                code => format!("\\U{code:08x}"),
-            }),
-        }
-    }
-    quoted.push(quote);
-    quoted
-}
-
-/// Whether Go shows a character as it is: neither space, except the common one, nor invisible.
-pub(in crate::template) fn is_printable(c: char) -> bool {
-    let invisible = matches!(
-        c,
-        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}'
-            | '\u{e000}'..='\u{f8ff}'
-    );
-    c == ' ' || !(c.is_control() || c.is_whitespace() || invisible)
+fn is_visible_ascii(c: char) -> bool {
+    c.is_ascii() && is_printable(c)
 }

@@ -171,7 +171,7 @@ impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Template { name, argument, .. } => {
-                write!(f, "{{{{template {}", crate::template::print::quote(name))?;
+                write!(f, "{{{{template {}", saturn_promql::quote(name))?;
                 if let Some(pipe) = argument {
                     write!(f, " {pipe}")?;
                 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::super::super::go_text::quote;
+use saturn_promql::quote;
+
 use super::super::common::{Credential, Tls};
 use super::super::global::{Global, host_port};
 use super::{Channel, Decoder, Key, Node, Shared, or_text};

@@ -1,0 +1,245 @@
+//! YAML as a tree in which every node knows its place, for rule files and Alertmanager's configuration.
+//!
+//! serde reads into types and stops at the first mistake; the tree comes from the events of the parser below it. Aliases and
+//! merge keys (`<<`) are resolved here, and what they repeat counts against the limits. Keys that are there twice stay.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::Serialize;
+use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
+
+/// Deepest nesting, aliases written out. Whoever walks the tree may recurse.
+const DEPTH_MAX: usize = 100;
+/// What a node counts for beside its text.
+const NODE_BYTES: usize = 64;
+
+/// A place in a file, both counted from 1; 0 and 0 for what is not there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+pub struct Position {
+    /// Line.
+    pub line: usize,
+    /// Character of the line.
+    pub column: usize,
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.line, self.column)
+    }
+}
+
+/// A value and its place.
+#[derive(Clone, Debug)]
+pub(crate) struct Node {
+    /// Its number in the document. An alias has the number of what it repeats.
+    pub(crate) id: usize,
+    pub(crate) at: Position,
+    pub(crate) value: Value,
+}
+
+/// What a [`Node`] holds. Scalars stay text until somebody wants a type.
+#[derive(Clone, Debug)]
+pub(crate) enum Value {
+    Scalar { text: String, plain: bool },
+    List(Vec<Node>),
+    Map(Vec<(Node, Node)>),
+}
+
+impl Node {
+    /// The text as written; empty for a list or a map.
+    pub(crate) fn text(&self) -> &str {
+        if let Value::Scalar { text, .. } = &self.value { text } else { "" }
+    }
+
+    pub(crate) fn is_null(&self) -> bool {
+        matches!(self.plain(), Some("" | "~" | "null" | "Null" | "NULL"))
+    }
+
+    fn plain(&self) -> Option<&str> {
+        if let Value::Scalar { text, plain: true } = &self.value { Some(text) } else { None }
+    }
+
+    /// The bytes that it counts for with all that is in it, and its levels of nesting.
+    fn size(&self) -> (usize, usize) {
+        let add = |(bytes, depth): (usize, usize), child: &Self| {
+            let (more, below) = child.size();
+            (bytes + more, depth.max(below + 1))
+        };
+        match &self.value {
+            Value::Scalar { text, .. } => (NODE_BYTES + text.len(), 0),
+            Value::List(items) => items.iter().fold((NODE_BYTES, 1), add),
+            Value::Map(entries) => {
+                entries.iter().flat_map(|(key, value)| [key, value]).fold((NODE_BYTES, 1), add)
+            }
+        }
+    }
+}
+
+/// The first document of a text.
+#[derive(Debug)]
+pub(crate) struct Document {
+    /// `None` for an empty text.
+    pub(crate) root: Option<Node>,
+    /// Where a second document begins, which nobody reads.
+    pub(crate) ignored_from: Option<Position>,
+}
+
+/// Why a text is no document.
+#[derive(Debug)]
+pub(crate) struct Malformed {
+    pub(crate) at: Position,
+    pub(crate) text: String,
+}
+
+/// Reads the first document of `text`, whose nodes may take `bytes_max`.
+pub(crate) fn read(text: &str, bytes_max: usize) -> Result<Document, Malformed> {
+    let mut builder = Builder { bytes_max, ..Builder::default() };
+    for next in Parser::new_from_str(text) {
+        let (event, span) = next.map_err(|error| Malformed {
+            at: Position { line: error.marker().line(), column: error.marker().col() + 1 },
+            text: error.info().to_string(),
+        })?;
+        let at = Position { line: span.start.line(), column: span.start.col() + 1 };
+        if matches!(event, Event::DocumentStart { .. }) && builder.root.is_some() {
+            return Ok(Document { root: builder.root, ignored_from: Some(at) });
+        }
+        builder.event(&event, at)?;
+    }
+    Ok(Document { root: builder.root, ignored_from: None })
+}
+
+/// A list or map whose end has not come yet.
+struct Open {
+    node: Node,
+    /// 0 for none.
+    anchor: usize,
+    /// The key of a map whose value comes next.
+    key: Option<Node>,
+}
+
+#[derive(Default)]
+struct Builder {
+    open: Vec<Open>,
+    root: Option<Node>,
+    anchors: BTreeMap<usize, Node>,
+    nodes: usize,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Builder {
+    fn event(&mut self, event: &Event<'_>, at: Position) -> Result<(), Malformed> {
+        let (value, anchor) = match event {
+            Event::Scalar { value: text, style, anchor_id, .. } => {
+                let plain = matches!(style, ScalarStyle::Plain { .. });
+                (Value::Scalar { text: text.to_string(), plain }, *anchor_id)
+            }
+            Event::SequenceStart { anchor_id, .. } => (Value::List(Vec::new()), *anchor_id),
+            Event::MappingStart { anchor_id, .. } => (Value::Map(Vec::new()), *anchor_id),
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
+                let Some(Open { mut node, anchor, .. }) = self.open.pop() else { return Ok(()) };
+                if let Value::Map(entries) = &mut node.value {
+                    *entries = merged(std::mem::take(entries))?;
+                }
+                return self.add(node, anchor);
+            }
+            Event::Alias { anchor_id, .. } => {
+                let unknown =
+                    || Malformed { at, text: "an alias cannot be inside of what it repeats".into() };
+                let node = self.anchors.get(anchor_id).cloned().ok_or_else(unknown)?;
+                self.count(&node, at)?;
+                return self.add(node, 0);
+            }
+            _ => return Ok(()),
+        };
+        self.nodes += 1;
+        let node = Node { id: self.nodes, at, value };
+        self.count(&node, at)?;
+        if matches!(node.value, Value::Scalar { .. }) {
+            return self.add(node, anchor);
+        }
+        self.open.push(Open { node, anchor, key: None });
+        Ok(())
+    }
+
+    /// Counts what is about to be held inside of all that is open.
+    fn count(&mut self, node: &Node, at: Position) -> Result<(), Malformed> {
+        let (bytes, depth) = node.size();
+        self.bytes += bytes;
+        let text = if self.bytes > self.bytes_max {
+            format!("the document holds more than {} MiB, aliases written out", self.bytes_max >> 20)
+        } else if self.open.len() + depth > DEPTH_MAX {
+            format!("more than {DEPTH_MAX} levels of nesting")
+        } else {
+            return Ok(());
+        };
+        Err(Malformed { at, text })
+    }
+
+    /// Puts a finished node where it belongs.
+    fn add(&mut self, node: Node, anchor: usize) -> Result<(), Malformed> {
+        if anchor != 0 {
+            self.count(&node, node.at)?;
+            self.anchors.insert(anchor, node.clone());
+        }
+        match self.open.last_mut() {
+            Some(Open { node: Node { value: Value::List(items), .. }, .. }) => items.push(node),
+            Some(Open { node: Node { value: Value::Map(entries), .. }, key, .. }) => match key.take() {
+                Some(key) => entries.push((key, node)),
+                None => *key = Some(node),
+            },
+            _ => self.root = Some(node),
+        }
+        Ok(())
+    }
+}
+
+/// The entries of a map, followed by those that `<<` brings in and that it does not have itself.
+fn merged(entries: Vec<(Node, Node)>) -> Result<Vec<(Node, Node)>, Malformed> {
+    let (merges, mut own): (Vec<_>, Vec<_>) =
+        entries.into_iter().partition(|(key, _)| key.plain() == Some("<<"));
+    let mut seen: BTreeSet<String> = own.iter().map(|(key, _)| key.text().to_owned()).collect();
+    let sources = merges.into_iter().flat_map(|(_, node)| match node.value {
+        Value::List(nodes) => nodes,
+        _ => vec![node],
+    });
+    for source in sources {
+        let Value::Map(inherited) = source.value else {
+            return Err(Malformed { at: source.at, text: "`<<` needs a mapping or a list of them".into() });
+        };
+        own.extend(inherited.into_iter().filter(|(key, _)| seen.insert(key.text().to_owned())));
+    }
+    Ok(own)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusal(text: &str) -> String {
+        read(text, 1 << 20).expect_err("refused").text
+    }
+
+    #[test]
+    fn own_keys_come_first_and_win_over_merged_ones() {
+        let root = read("<<: [{a: 1, b: 1}, {b: 2, c: 2}]\na: 3", 1 << 20).expect("valid").root;
+        let Some(Node { value: Value::Map(entries), .. }) = root else { panic!("no map") };
+        let pairs: Vec<_> = entries.iter().map(|(key, value)| (key.text(), value.text())).collect();
+        assert_eq!(pairs, [("a", "3"), ("b", "1"), ("c", "2")]);
+        assert!(refusal("<<: 1").contains("needs a mapping"));
+    }
+
+    #[test]
+    fn a_long_text_counts_each_time_that_an_alias_repeats_it() {
+        let text = format!("- &a {}\n{}", "x".repeat(100_000), "- *a\n".repeat(20));
+        assert!(refusal(&text).contains("more than 1 MiB"));
+    }
+
+    #[test]
+    fn aliases_do_not_nest_deeper_than_the_limit() {
+        let (open, close) = ("[".repeat(60), "]".repeat(60));
+        assert!(read(&format!("- &a {open}{close}"), 1 << 20).is_ok());
+        assert!(refusal(&format!("- &a {open}{close}\n- {open}*a {close}")).contains("levels of nesting"));
+    }
+}
