@@ -30,7 +30,7 @@ pub(crate) enum DashboardCommand {
         #[command(flatten)]
         tenant: Tenant,
     },
-    /// Store dashboards that Grafana has exported. One with the same uid is replaced.
+    /// Store dashboards that Grafana has exported. One with the same uid is replaced. Warns of queries that are not PromQL.
     #[command(after_help = "\
 Example:
   saturnctl dashboard load dashboards/*.json --tenant payments")]
@@ -85,6 +85,44 @@ fn path_of(uid: &str) -> String {
     format!("{PATH}/{uid}")
 }
 
+/// What is wrong with the queries of all panels in a part of a dashboard.
+fn wrong_queries(part: &Value) -> Vec<String> {
+    let is_of_logs = |owner: &Value| owner["datasource"]["type"] == "loki";
+    let targets = part["targets"].as_array().into_iter().flatten();
+    let own = targets.filter(|target| !is_of_logs(part) && !is_of_logs(target)).filter_map(|target| {
+        let query = target["expr"].as_str().filter(|query| !query.trim().is_empty())?;
+        let error = saturn_promql::parse(&with_durations(query)?).err()?;
+        Some(format!("panel {:?} cannot show `{query}`: {error}", text(&part["title"])))
+    });
+    let lists = ["panels", "rows"].into_iter().filter_map(|key| part[key].as_array()).flatten();
+    own.chain(lists.chain(part.get("dashboard")).flat_map(wrong_queries)).collect()
+}
+
+/// A query with a duration for each variable in square brackets. `None`: it has a variable that could be anything.
+fn with_durations(query: &str) -> Option<String> {
+    let (mut plain, mut open, mut chars) = (String::new(), None, query.chars().peekable());
+    while let Some(c) = chars.next() {
+        match (open, c) {
+            (None, '$') | (Some(']'), '[') => return None,
+            (Some(']'), '$') => {
+                while chars.next_if(|c| c.is_alphanumeric() || "_{}".contains(*c)).is_some() {}
+                plain.push_str("5m");
+                continue;
+            }
+            (None, '[') => open = Some(']'),
+            (None, '"' | '\'' | '`') => open = Some(c),
+            (Some('"' | '\''), '\\') => {
+                plain.extend([c, chars.next()?]);
+                continue;
+            }
+            (Some(end), _) if c == end => open = None,
+            _ => {}
+        }
+        plain.push(c);
+    }
+    Some(plain)
+}
+
 pub(crate) async fn run(api: &Api, command: &DashboardCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         DashboardCommand::Ls(tenant) => {
@@ -108,6 +146,8 @@ pub(crate) async fn run(api: &Api, command: &DashboardCommand, output: Output) -
             for file in files {
                 let body = String::from_utf8(read(file)?)
                     .with_context(|| format!("{} is no text", file.display()))?;
+                // The node says what is wrong with a file that is no dashboard.
+                let mistakes = wrong_queries(&serde_json::from_str(&body).unwrap_or_default());
                 let stored = api.plain((Method::POST, PATH), tenant.name(), body).await;
                 let stored = stored.with_context(|| format!("cannot store {}", file.display()))?;
                 let stored: Value = serde_json::from_str(&stored)?;
@@ -117,6 +157,9 @@ pub(crate) async fn run(api: &Api, command: &DashboardCommand, output: Output) -
                     text(&stored["data"]["uid"]),
                     stored["data"]["version"]
                 ));
+                for mistake in mistakes {
+                    output::tell(&format!("warning: {}: {mistake}\n", file.display()));
+                }
             }
         }
         DashboardCommand::Delete { uid, tenant } => {
@@ -143,4 +186,35 @@ pub(crate) async fn run(api: &Api, command: &DashboardCommand, output: Output) -
         }
     }
     Ok(Exit::Success)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_queries_that_are_wrong_with_any_variables_are_named() {
+        let panel = |title: &str, query: &str| json!({"title": title, "targets": [{"expr": query}]});
+        let mistakes = wrong_queries(&json!({"dashboard": {"panels": [
+            panel("good", r#"rate(a{b=~"\"[x]$c"}[$__rate_interval:${step}])"#),
+            panel("unknown", "topk($n, a[[[range]]])"),
+            panel("empty", ""),
+            {"datasource": {"type": "loki"}, "targets": [{"expr": "{a=\"b\"} |= `c`"}]},
+            {"type": "row", "panels": [panel("Orders", r#"sum(rate(a{b="$c"}[$d])) default 0"#)]},
+        ]}}));
+        assert!(
+            matches!(&mistakes[..], [only] if only.starts_with("panel \"Orders\" cannot show")),
+            "{mistakes:?}"
+        );
+    }
+
+    #[test]
+    fn the_dashboards_of_saturn_have_no_mistakes() -> anyhow::Result<()> {
+        for file in std::fs::read_dir("../deploy/helm/saturn/files/dashboards")? {
+            assert_eq!(wrong_queries(&serde_json::from_slice(&std::fs::read(file?.path())?)?), [""; 0]);
+        }
+        Ok(())
+    }
 }
