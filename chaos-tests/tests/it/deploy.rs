@@ -1,7 +1,9 @@
-//! Saturn as it is installed on Kubernetes, and what operators watch it with.
+//! Saturn as it is installed on hosts and on Kubernetes, and what operators watch it with.
 
 mod apiserver;
 pub(crate) mod chart;
+mod host;
+mod install;
 pub(crate) mod packages;
 pub(crate) mod pods;
 pub(crate) mod watching;

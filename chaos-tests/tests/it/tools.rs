@@ -1,4 +1,4 @@
-//! Everything around the server: its command lines, the demo, the README.
+//! Everything around the server: its command lines, the demo, the pages, the README.
 
 pub(crate) mod command_line;
 pub(crate) mod demo;

@@ -19,13 +19,14 @@ use prost::Message as _;
 use serde_json::{Value, json};
 
 /// Group and version, name in paths, kind, and whether its objects are in namespaces.
-const RESOURCES: [(&str, &str, &str, bool); 14] = [
+const RESOURCES: [(&str, &str, &str, bool); 17] = [
     ("v1", "configmaps", "ConfigMap", true),
     ("v1", "namespaces", "Namespace", false),
     ("v1", "pods", "Pod", true),
     ("v1", "secrets", "Secret", true),
     ("v1", "serviceaccounts", "ServiceAccount", true),
     ("v1", "services", "Service", true),
+    ("apps/v1", "daemonsets", "DaemonSet", true),
     ("apps/v1", "deployments", "Deployment", true),
     ("apps/v1", "replicasets", "ReplicaSet", true),
     ("apps/v1", "statefulsets", "StatefulSet", true),
@@ -34,6 +35,8 @@ const RESOURCES: [(&str, &str, &str, bool); 14] = [
     ("networking.k8s.io/v1", "ingresses", "Ingress", true),
     ("networking.k8s.io/v1", "networkpolicies", "NetworkPolicy", true),
     ("policy/v1", "poddisruptionbudgets", "PodDisruptionBudget", true),
+    ("rbac.authorization.k8s.io/v1", "clusterroles", "ClusterRole", false),
+    ("rbac.authorization.k8s.io/v1", "clusterrolebindings", "ClusterRoleBinding", false),
 ];
 
 /// By resource, namespace and name.

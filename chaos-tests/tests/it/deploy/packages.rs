@@ -8,35 +8,14 @@ use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{SaturnBinaries, peer_binary};
 
 use super::chart::{objects, validate};
-
-/// What systemd runs once the small Debian is up. How this ends is how the system ends.
-const UNIT: &str = "[Service]
-Type=oneshot
-ExecStart=sh -c 'sh -ex /life.sh >/said 2>&1; ended=$?; journalctl --unit=saturn --unit=saturn-agent >>/said; systemctl exit $ended'
-";
-
-/// Boots the system in the folder `$0`. It gets control groups of its own, because two systems in the same one would stop
-/// each other's services. They are where systemd looks for them, with version 1 or 2.
-const BOOT: &str = r#"
-group=saturn-test-$$ ended=0
-cd /sys/fs/cgroup
-for tree in . systemd unified; do
-    test ! -e $tree/cgroup.procs || { mkdir $tree/$group; echo $$ >$tree/$group/cgroup.procs; }
-done
-timeout --kill-after=10 90 systemd-nspawn --quiet --boot --private-network --register=no --keep-unit \
-    --directory="$0" systemd.wants=life.service || ended=$?
-for tree in . systemd unified; do
-    test ! -e $tree/$group || { echo $$ >$tree/cgroup.procs; find $tree/$group -depth -type d -exec rmdir {} \;; }
-done
-exit $ended
-"#;
+use super::host::{Host, in_network_of_hosts, run};
 
 /// The life of the package, as an administrator sees it.
 const LIFE: &str = r#"
 is() { test "$(systemctl is-active saturn)" = "$1"; }
 process() { systemctl show --property=MainPID --value saturn; }
 
-dpkg --install /saturn.deb
+dpkg --install saturn_*.deb
 is inactive
 for library in '^tokio v' 'The LevelDB Authors' uplot; do zgrep -c "$library" /usr/share/doc/saturn/THIRD-PARTY.txt.gz; done
 systemctl enable --now saturn
@@ -48,7 +27,7 @@ systemd-analyze security --threshold=15 saturn.service >/dev/null
 systemctl reload saturn
 
 : The agent works as it is installed, and its confinement hides nothing.
-dpkg --install /saturn-agent.deb
+dpkg --install saturn-agent_*.deb
 sed -i 's/^agent:/&\n  interval: 1s/' /etc/saturn-agent/agent.yml
 systemctl enable --now saturn-agent
 until saturnctl query instant 'node_filesystem_readonly{mountpoint="/"} + on (job) 0 * node_load1' | grep ' => 0 '; do sleep 1; done
@@ -62,11 +41,11 @@ test ! -e /var/lib/saturn-agent
 
 : An upgrade restarts a node that runs, and only such a one.
 before=$(process)
-dpkg --install /saturn.deb
+dpkg --install saturn_*.deb
 is active
 test "$(process)" != "$before"
 systemctl stop saturn
-dpkg --install /saturn.deb
+dpkg --install saturn_*.deb
 is inactive
 
 : Samples and settings stay until the package is purged.
@@ -80,17 +59,8 @@ test ! -e /var/lib/saturn
 test ! -e /etc/saturn
 "#;
 
-/// Runs a command to its end; fails with what it said.
-fn run(command: &mut Command) -> Result<String> {
-    let output =
-        command.output().with_context(|| format!("{command:?}: run `xtask/install-deps.sh test`"))?;
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    ensure!(output.status.success(), "{command:?}: {said}");
-    Ok(said)
-}
-
 /// Makes the packages in a new folder.
-fn make(folder: &Path) -> Result<PathBuf> {
+pub(super) fn make(folder: &Path) -> Result<PathBuf> {
     let (binaries, packages) = (folder.join("bin"), folder.join("dist"));
     std::fs::create_dir(&binaries)?;
     let built = SaturnBinaries::locate();
@@ -107,26 +77,6 @@ fn make(folder: &Path) -> Result<PathBuf> {
     command.arg("dist").args([&binaries, &packages]);
     run(command.env("DPKG_DEB_COMPRESSOR_TYPE", "none").env("GZIP", "-1"))?;
     Ok(packages)
-}
-
-/// Boots a copy of the small Debian, in which the package lives its life.
-fn live(packages: &Path, root: &Path) -> Result<()> {
-    let debian = std::env::home_dir().context("no home")?.join(".cache/saturn/debian");
-    ensure!(debian.is_dir(), "{} is missing: run `xtask/install-deps.sh test` as root", debian.display());
-    run(Command::new("cp").arg("-a").arg(&debian).arg(root))?;
-    for package in std::fs::read_dir(packages)? {
-        let package = package?;
-        if let Some((name, _)) =
-            package.file_name().to_string_lossy().strip_suffix(".deb").and_then(|stem| stem.split_once('_'))
-        {
-            std::fs::copy(package.path(), root.join(format!("{name}.deb")))?;
-        }
-    }
-    std::fs::write(root.join("life.sh"), LIFE)?;
-    std::fs::write(root.join("etc/systemd/system/life.service"), UNIT)?;
-    let ended = run(Command::new("sh").args(["-ec", BOOT]).arg(root));
-    let said = std::fs::read_to_string(root.join("said")).unwrap_or_default();
-    ended.map(drop).with_context(|| format!("the package's life ended early:\n{said}"))
 }
 
 #[test]
@@ -148,5 +98,5 @@ fn the_packages_install_run_and_leave_and_the_other_files_are_valid() -> Result<
         ensure!(!is_known, "everybody would know this secret: {object}");
     }
 
-    live(&packages, &folder.path().join("debian"))
+    in_network_of_hosts(|| Host::boot(folder.path(), 1, &packages)?.run(LIFE).map(drop))
 }

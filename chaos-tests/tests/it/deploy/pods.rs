@@ -19,12 +19,14 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use parking_lot::Mutex;
 use saturn_chaos_tests::remote_write::{Series, compress, encode};
 use saturn_chaos_tests::{
-    Endpoint, NameServer, Process, SaturnBinaries, Signal, eventually, in_private_network, now_ms,
+    Endpoint, NameServer, PrivateNetwork, Process, SaturnBinaries, Signal, eventually, in_private_network,
+    now_ms,
 };
 use serde_json::Value;
 
 use super::apiserver::ApiServer;
-use super::chart;
+use super::{chart, host};
+use crate::markdown::{all, page};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const NAMESPACE: &str = "metrics";
@@ -43,6 +45,17 @@ mount -t proc proc "$ROOTFS/proc"
 mount --bind "$RESOLV" "$ROOTFS/etc/resolv.conf"
 mount -o remount,ro,bind "$ROOTFS"
 exec chroot --userspec=65532:65532 "$ROOTFS" /bin/saturn "$@"
+"#;
+
+/// What stands in for a registry, and for the parts of Kubernetes's API that the server of these tests lacks.
+const SHELL: &str = r#"
+enter=("$@")
+make() { test "$1" = image; }
+docker() { test "$1" = push; }
+helm() { "$HELM" ${*/--create-namespace} --disable-openapi-validation; }
+kubectl() {
+    if [[ $* == "exec saturn-0 --namespace metrics -- "* ]]; then "${enter[@]}" "${@:6}"; else "$KUBECTL" "$@"; fi
+}
 "#;
 
 fn run(command: &str) -> Result<()> {
@@ -67,10 +80,21 @@ impl Client {
         Ok(said)
     }
 
+    /// Runs commands of a page in the root of the repository; `kubectl exec` reaches the first of the pods.
+    fn follow(&self, commands: &str, pods: &[Pod]) -> Result<String> {
+        let mut shell = Command::new("bash");
+        shell
+            .args(["-ec", &format!("{SHELL}\n{commands}"), "bash"])
+            .args(pods.first().map(Pod::enter).unwrap_or_default());
+        shell.env("HELM", chart::tool("1.35", "helm")?).env("KUBECTL", chart::tool("1.35", "kubectl")?);
+        shell.env("KUBECONFIG", &self.kubeconfig).env("HOME", self.kubeconfig.parent().context("a folder")?);
+        host::run(shell.current_dir(".."))
+    }
+
     /// Installs the chart or changes the installation, which keeps the values that are not given.
     fn upgrade(&self, values: &[&str]) -> Result<String> {
         let folder = chart::folder().display().to_string();
-        let mut args = vec!["upgrade", "--install", "my", &folder, "--reuse-values"];
+        let mut args = vec!["upgrade", "--install", "saturn", &folder, "--reuse-values"];
         args.push("--disable-openapi-validation");
         values.iter().for_each(|value| args.extend(["--set", *value]));
         self.run("helm", &args)
@@ -91,12 +115,21 @@ impl Pod {
         Endpoint::plain(&format!("http://{}:9090", self.address))
     }
 
-    /// `kubectl exec`.
+    /// What `kubectl exec` does: it takes the program and its arguments.
+    fn enter(&self) -> Vec<String> {
+        let variables = self.environment.iter().map(|(name, value)| format!("{name}={value}"));
+        let enter = format!(
+            "nsenter --target {} --mount --net --root --wd --setuid 65532 --setgid 65532 --",
+            self.process.pid()
+        );
+        let begin = ["env", "--ignore-environment", "PATH=/usr/bin:/bin"].map(str::to_owned);
+        begin.into_iter().chain(variables).chain(enter.split(' ').map(str::to_owned)).collect()
+    }
+
+    /// Runs `saturnctl` in the pod.
     fn execute(&self, args: &[&str]) -> Result<String> {
-        let mut command = Command::new("nsenter");
-        command.args(["--target", &self.process.pid().to_string(), "--mount", "--net", "--root", "--wd"]);
-        command.args(["--setuid", "65532", "--setgid", "65532", "--", "/bin/saturnctl"]).args(args);
-        let output = command.env_clear().envs(self.environment.iter().cloned()).output()?;
+        let enter = self.enter();
+        let output = Command::new(&enter[0]).args(&enter[1..]).arg("saturnctl").args(args).output()?;
         ensure!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(String::from_utf8(output.stdout)?.trim().to_owned())
     }
@@ -153,7 +186,7 @@ impl Kubelet {
     /// Makes what runs what the API server wants: missing pods at once, surplus ones away, and then others than wanted anew, from
     /// the last to the first.
     async fn settle(&mut self) -> Result<()> {
-        let set = self.api.object("statefulsets", NAMESPACE, "my-saturn").unwrap_or_default();
+        let set = self.api.object("statefulsets", NAMESPACE, "saturn").unwrap_or_default();
         let wanted = usize::try_from(set["spec"]["replicas"].as_u64().unwrap_or_default())?;
         let template = &set["spec"]["template"];
         while self.pods.len() > wanted {
@@ -193,7 +226,7 @@ impl Kubelet {
     /// Starts a pod at a new address.
     fn start(&mut self, index: usize, template: &Value) -> Result<Pod> {
         self.started += 1;
-        let (number, name) = (self.started, format!("my-saturn-{index}"));
+        let (number, name) = (self.started, format!("saturn-{index}"));
         let address = Ipv4Addr::new(10, 244, 0, 10 + number);
         run(&format!(
             "ip netns add pod{number}
@@ -356,18 +389,49 @@ async fn check(pods: &[Pod], key: &str, acked: u64) -> Result<()> {
     Ok(())
 }
 
+/// A cluster of Kubernetes without anything in it.
+fn kubernetes(folder: &Path, network: &PrivateNetwork) -> Result<(Client, Kubelet)> {
+    run(&format!("ip link add pods type bridge; ip address add {HOST}/24 dev pods; ip link set pods up"))?;
+    let api = ApiServer::start()?;
+    let kubeconfig = folder.join("kubeconfig");
+    std::fs::write(&kubeconfig, api.kubeconfig())?;
+    Ok((Client { kubeconfig }, Kubelet::new(folder, api, network.serve_names_at(HOST)?)?))
+}
+
+#[test]
+fn the_commands_of_the_page_work() -> Result<()> {
+    let page = page("docs/kubernetes.md")?;
+    let [install, status, agents, keys] = all(&page, "sh")?;
+    in_private_network(async |network| {
+        let folder = tempfile::tempdir()?;
+        let (client, mut kubelet) = kubernetes(folder.path(), &network)?;
+        client.follow(install, &[])?;
+        kubelet.settle().await?;
+        let members = client.follow(status, &kubelet.pods)?;
+        ensure!(members.contains("saturn-2"), "{members}");
+        client.follow(&format!("{agents}\n{keys}"), &kubelet.pods)?;
+        ensure!(kubelet.api.object("daemonsets", NAMESPACE, "saturn-agent").is_some(), "there are no agents");
+        let secrets = [
+            (NAMESPACE, "saturn-agent", "infra"),
+            (NAMESPACE, "saturn-monitoring", "read"),
+            ("monitoring", "saturn-grafana", "demo"),
+        ];
+        for (namespace, name, allowed) in secrets {
+            let secret = kubelet.api.object("secrets", namespace, name).context(name)?;
+            let key = String::from_utf8(files(&secret)?.remove("key").context(name)?)?;
+            let endpoint = kubelet.pods[0].endpoint();
+            let caller = endpoint.send(endpoint.request("GET", "/-/whoami")?.bearer_auth(key)).await?;
+            ensure!(caller.status == 200 && caller.text.contains(allowed), "{name}: {caller:?}");
+        }
+        Ok(())
+    })
+}
+
 #[test]
 fn an_installation_lives_through_everything_and_loses_nothing() -> Result<()> {
     in_private_network(async |network| {
         let folder = tempfile::tempdir()?;
-        run(&format!(
-            "ip link add pods type bridge; ip address add {HOST}/24 dev pods; ip link set pods up"
-        ))?;
-        let api = ApiServer::start()?;
-        let kubeconfig = folder.path().join("kubeconfig");
-        std::fs::write(&kubeconfig, api.kubeconfig())?;
-        let client = Client { kubeconfig };
-        let mut kubelet = Kubelet::new(folder.path(), api, network.serve_names_at(HOST)?)?;
+        let (client, mut kubelet) = kubernetes(folder.path(), &network)?;
 
         let notes = client.upgrade(&["shutdownDelaySeconds=1", "shards=16"])?;
         ensure!(notes.contains("saturnctl key create"), "{notes}");
@@ -386,15 +450,15 @@ fn an_installation_lives_through_everything_and_loses_nothing() -> Result<()> {
 
         client.upgrade(&["replicas=5"])?;
         kubelet.settle().await.context("scale to five")?;
-        kubelet.pods[1].execute(&["ring", "join", "my-saturn-4", "--wait"])?;
+        kubelet.pods[1].execute(&["ring", "join", "saturn-4", "--wait"])?;
         load.check_progress(&mut acked, "scale to five")?;
 
         let refused = client.upgrade(&["replicas=4"]).expect_err("the last node holds samples");
-        ensure!(format!("{refused:#}").contains("saturnctl ring drain my-saturn-4 --wait"), "{refused:#}");
-        kubelet.pods[0].execute(&["ring", "drain", "my-saturn-4", "--wait", "--yes"])?;
+        ensure!(format!("{refused:#}").contains("saturnctl ring drain saturn-4 --wait"), "{refused:#}");
+        kubelet.pods[0].execute(&["ring", "drain", "saturn-4", "--wait", "--yes"])?;
         client.upgrade(&["replicas=4", "drained=true"])?;
         kubelet.settle().await.context("scale in to four")?;
-        kubelet.pods[0].execute(&["ring", "forget", "my-saturn-4", "--yes"])?;
+        kubelet.pods[0].execute(&["ring", "forget", "saturn-4", "--yes"])?;
         load.check_progress(&mut acked, "scale in to four")?;
 
         kubelet.pods[2].process.kill9()?;
@@ -402,7 +466,7 @@ fn an_installation_lives_through_everything_and_loses_nothing() -> Result<()> {
         load.check_progress(&mut acked, "kill a pod")?;
 
         kubelet.pods[1].process.kill9()?;
-        std::fs::remove_dir_all(kubelet.data_of("my-saturn-1"))?;
+        std::fs::remove_dir_all(kubelet.data_of("saturn-1"))?;
         kubelet.settle().await.context("lose a volume")?;
         eventually("the samples are on the new volume", LIMIT, async || {
             let metrics = kubelet.pods[0].execute(&["doctor"]);
@@ -414,7 +478,7 @@ fn an_installation_lives_through_everything_and_loses_nothing() -> Result<()> {
 
         client.upgrade(&["config.log.level=warn"])?;
         kubelet.settle().await.context("upgrade to what is not wanted")?;
-        client.run("helm", &["rollback", "my"])?;
+        client.run("helm", &["rollback", "saturn"])?;
         kubelet.settle().await.context("roll back")?;
         ensure!(kubelet.pods[3].template["metadata"]["annotations"].is_object() && kubelet.pods.len() == 4);
         load.check_progress(&mut acked, "roll back")?;
@@ -422,11 +486,11 @@ fn an_installation_lives_through_everything_and_loses_nothing() -> Result<()> {
         check(&kubelet.pods, &key, acked).await?;
 
         // The disks and the secret outlive the release, so that the next one finds everything.
-        client.run("helm", &["uninstall", "my"])?;
+        client.run("helm", &["uninstall", "saturn"])?;
         kubelet.settle().await.context("uninstall")?;
         ensure!(kubelet.pods.is_empty());
         let left = client.run("kubectl", &["get", "secrets", "--output", "name"])?;
-        ensure!(left.trim() == "secret/my-saturn-cluster", "{left}");
+        ensure!(left.trim() == "secret/saturn-cluster", "{left}");
         client.upgrade(&["shutdownDelaySeconds=1", "shards=16", "replicas=4"])?;
         kubelet.settle().await.context("install again")?;
         check(&kubelet.pods, &key, acked).await

@@ -1,4 +1,4 @@
-//! The commands of the README and of the start pages work as they are written, one after the other. So do those for leaving Prometheus.
+//! The commands of the README and of the start pages work as they are written, one after the other. So do those for moving over.
 //!
 //! They run in one shell with a network and processes of its own: the README's ports are free there, and `pgrep` finds no
 //! other nodes. Only `make run` is replaced, by `saturn demo` in the background. A block of text shows what the commands
@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use saturn_chaos_tests::{Process, SaturnBinaries};
+
+use crate::markdown::{blocks, page};
 
 /// A killed node is down for 30 seconds, and then takes what it missed.
 const LIMIT: Duration = Duration::from_secs(240);
@@ -34,21 +36,13 @@ prometheus --config.file=prometheus.yml --web.listen-address=127.0.0.1:9100 --st
 until ./bin/saturnctl query instant 'up{job="own"}' | grep ' => 1 '; do sleep 1; done
 "#;
 
-/// A fenced block: its language, and what is in it.
-type Block<'a> = (&'a str, &'a str);
-
-fn blocks(markdown: &str) -> impl Iterator<Item = Block<'_>> {
-    markdown.split("\n```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'))
-}
-
 /// What a reader of the README types, in this order.
 fn pages() -> Result<String> {
-    let read = |page: &str| std::fs::read_to_string(Path::new("..").join(page)).context(page.to_owned());
-    let (readme, operating) = (read("README.md")?, read("docs/operating.md")?);
+    let (readme, operating) = (page("README.md")?, page("docs/operating.md")?);
     let mut sections = operating.split("\n## ");
     let demo =
         sections.find(|section| section.starts_with("Try it on the demo")).context("no such section")?;
-    Ok(readme + &read("docs/start.md")? + demo)
+    Ok(readme + &page("docs/start.md")? + demo)
 }
 
 /// All blocks as one script. Each writes to a file of its own, which is named by the block's number.
@@ -106,9 +100,30 @@ async fn the_commands_of_the_readme_work() -> Result<()> {
 
 #[tokio::test]
 async fn a_prometheus_moves_over_as_its_page_says() -> Result<()> {
-    let page = std::fs::read_to_string("../docs/migrate/prometheus.md")?;
-    let (before, after) = (include_str!("old_prometheus.sh"), include_str!("after_the_move.sh"));
-    follow(&format!("\n```sh\n{before}```\n{page}\n```sh\nset -x\n{after}```\n")).await
+    move_over(
+        "prometheus",
+        include_str!("moving/from_prometheus.sh"),
+        include_str!("moving/after_prometheus.sh"),
+    )
+    .await
+}
+
+#[tokio::test]
+async fn a_victoriametrics_moves_over_as_its_page_says() -> Result<()> {
+    let (before, after) =
+        (include_str!("moving/from_victoriametrics.sh"), include_str!("moving/after_victoriametrics.sh"));
+    move_over("victoriametrics", before, after).await
+}
+
+#[tokio::test]
+async fn a_stand_in_for_mimir_moves_over_as_its_page_says() -> Result<()> {
+    move_over("mimir", include_str!("moving/from_mimir.sh"), include_str!("moving/after_mimir.sh")).await
+}
+
+/// Follows a page of `docs/migrate/`, between scripts that set up what its reader has, and check what arrived.
+async fn move_over(from: &str, before: &str, after: &str) -> Result<()> {
+    let (common, page) = (include_str!("moving/common.sh"), page(&format!("docs/migrate/{from}.md"))?);
+    follow(&format!("\n```sh\n{common}{before}```\n{page}\n```sh\nset -x\n{after}```\n")).await
 }
 
 async fn follow(pages: &str) -> Result<()> {
@@ -137,8 +152,4 @@ async fn follow(pages: &str) -> Result<()> {
 fn what_the_readme_leaves_open_may_be_anything() {
     assert!(is_like("log:  /tmp/a.log at 9", "log: ... at 9"));
     assert!(!is_like("log: /tmp/a.log at 9", "log: ... at 8"));
-    assert_eq!(
-        blocks("a\n```sh\nb\nc\n```\nd\n```text\ne\n```\n").collect::<Vec<_>>(),
-        [("sh", "b\nc"), ("text", "e")]
-    );
 }

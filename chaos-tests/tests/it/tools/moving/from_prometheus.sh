@@ -1,8 +1,5 @@
-# What the reader of docs/migrate/prometheus.md has: a Prometheus with history, rules and a silence, and an empty Saturn.
-PATH=$PWD/bin:$PATH
-saturn &> saturn.log &
+# What the reader of docs/migrate/prometheus.md has: a Prometheus with history, rules and a silence.
 export OLD=http://127.0.0.1:19090 OLD_ALERTMANAGER=http://127.0.0.1:19093
-mkdir -p rules templates dashboards
 cat > prometheus.yml <<'Y'
 global: {scrape_interval: 1s, evaluation_interval: 1s, external_labels: {site: eu}}
 rule_files: [rules/*.yml]
@@ -25,18 +22,9 @@ receivers:
   slack_configs: [{api_url: 'http://127.0.0.1:19099/', channel: ops, text: '{{ template "team.text" . }}'}]
 Y
 echo '{{ define "team.text" }}{{ .CommonAnnotations.summary }}{{ end }}' > templates/team.tmpl
-echo '{"uid":"web","title":"Web","panels":[{"type":"timeseries","title":"Up","targets":[{"expr":"up"}]}]}' > dashboards/web.json
-# Two hours of history, so that the comparison has samples.
-now=$(date +%s)
-{
-  for t in $(seq $((now - 7200)) 30 $((now - 60))); do echo "up{job=\"web\",instance=\"a\"} 1 $t"; done
-  for t in $(seq $((now - 7200)) 30 $((now - 60))); do echo "http_requests_total{job=\"web\",instance=\"a\"} $((t - now + 7200)) $t"; done
-  echo '# EOF'
-} > history.txt
 promtool tsdb create-blocks-from openmetrics history.txt old-data > /dev/null
 prometheus --config.file prometheus.yml --storage.tsdb.path old-data --web.listen-address 127.0.0.1:19090 --storage.remote.flush-deadline 1s > prometheus.log 2>&1 &
 prometheus-alertmanager --config.file alertmanager.yml --storage.path old-alerts --web.listen-address 127.0.0.1:19093 --cluster.listen-address '' > alertmanager.log 2>&1 &
-for url in $OLD $OLD_ALERTMANAGER http://127.0.0.1:9090; do
-  curl -fs -o /dev/null --retry 20 --retry-delay 1 --retry-all-errors "$url/-/ready"
-done
+answers "$OLD/-/ready"
+answers "$OLD_ALERTMANAGER/-/ready"
 amtool --alertmanager.url "$OLD_ALERTMANAGER" silence add alertname=Down job=db --author ann --comment repair --duration 2h > /dev/null

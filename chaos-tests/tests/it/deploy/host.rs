@@ -1,0 +1,123 @@
+//! Hosts for the packages: small Debians that systemd runs, with the addresses 10.0.0.1, 10.0.0.2 and so on.
+
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::PrivateNetwork;
+
+/// How long a host may take to boot.
+const BOOTS_WITHIN: Duration = Duration::from_secs(60);
+
+/// Boots the system in the folder `$0`. It gets control groups of its own, because two systems in the same
+/// one would stop each other's services. They are where systemd looks for them, with version 1 or 2.
+const BOOT: &str = r#"
+group=saturn-test-$$
+cd /sys/fs/cgroup
+for tree in . systemd unified; do
+    test ! -e $tree/cgroup.procs || { mkdir $tree/$group; echo $$ >$tree/$group/cgroup.procs; }
+done
+timeout --kill-after=10 300 systemd-nspawn --quiet --boot --private-network --register=no --keep-unit --directory="$0" || true
+for tree in . systemd unified; do
+    test ! -e $tree/$group || { echo $$ >$tree/cgroup.procs; find $tree/$group -depth -type d -exec rmdir {} \;; }
+done
+"#;
+
+/// Runs a command to its end; fails with what it said.
+pub(super) fn run(command: &mut Command) -> Result<String> {
+    let output =
+        command.output().with_context(|| format!("{command:?}: run `xtask/install-deps.sh test`"))?;
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    ensure!(output.status.success(), "{command:?}: {said}");
+    Ok(said)
+}
+
+/// Runs a test in a network of its own, in which it reaches its hosts.
+pub(super) fn in_network_of_hosts(test: impl FnOnce() -> Result<()>) -> Result<()> {
+    let _network = PrivateNetwork::enter()?;
+    let bridge =
+        "ip link add hosts type bridge; ip address add 10.0.0.254/24 dev hosts; ip link set hosts up";
+    run(Command::new("sh").args(["-ec", bridge]))?;
+    test()
+}
+
+/// A host that runs until it is dropped.
+pub(super) struct Host {
+    root: PathBuf,
+    boot: Child,
+    /// The process of its systemd.
+    init: String,
+}
+
+impl Host {
+    /// Boots a copy of the small Debian, with the packages in the home of root.
+    pub(super) fn boot(folder: &Path, number: u8, packages: &Path) -> Result<Self> {
+        let debian = std::env::home_dir().context("no home")?.join(".cache/saturn/debian");
+        ensure!(debian.is_dir(), "{} is missing: run `xtask/install-deps.sh test` as root", debian.display());
+        let root = folder.join(format!("host-{number}"));
+        run(Command::new("cp").arg("-a").arg(&debian).arg(&root))?;
+        run(Command::new("cp").arg("-rlT").arg(packages).arg(root.join("root")))?;
+        let mut command = Command::new("sh");
+        command.args(["-ec", BOOT]).arg(&root);
+        let boot = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn()?;
+        let mut host = Self { root, boot, init: String::new() };
+        let started = Instant::now();
+        while let Err(error) = host.find_init() {
+            ensure!(
+                started.elapsed() < BOOTS_WITHIN && host.boot.try_wait()?.is_none(),
+                "no boot: {error:#}"
+            );
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        let init = &host.init;
+        let network = format!(
+            "ip link add host{number} type veth peer name eth0 netns {init}
+             ip link set host{number} master hosts up
+             nsenter --target {init} --net sh -ec 'ip address add 10.0.0.{number}/24 dev eth0; ip link set eth0 up'"
+        );
+        run(Command::new("sh").args(["-ec", &network]))?;
+        Ok(host)
+    }
+
+    /// Fails until systemd has started the system. It is the child of `systemd-nspawn`, which is that of `timeout`.
+    fn find_init(&mut self) -> Result<()> {
+        let child = |parent: String, name| {
+            run(Command::new("pgrep").args(["--exact", "--parent", parent.trim(), name]))
+        };
+        let init = ["timeout", "systemd-nspawn", "systemd"]
+            .into_iter()
+            .try_fold(self.boot.id().to_string(), child)?;
+        self.init = init.trim().to_owned();
+        run(&mut self.shell("systemctl is-active multi-user.target")).map(drop)
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args(["--target", &self.init, "--all", "--root", "--wd", "timeout", "90", "bash", "-exc"]);
+        command.arg(format!("cd /root\n{script}")).env_clear();
+        command.env("HOME", "/root").env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
+        command
+    }
+
+    /// Runs commands as root, at home, until one fails.
+    pub(super) fn run(&self, script: &str) -> Result<String> {
+        run(&mut self.shell(script)).with_context(|| {
+            run(&mut self.shell("journalctl --unit=saturn --unit=saturn-agent --lines=40"))
+                .unwrap_or_default()
+        })
+    }
+
+    /// Where a file of the host is for the test.
+    pub(super) fn file(&self, path: &str) -> PathBuf {
+        self.root.join(path.trim_start_matches('/'))
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        // A host that does not end by itself ends with its `timeout`.
+        let _ = self.shell("systemctl exit --force 0").output();
+        let _ = self.boot.wait();
+    }
+}
