@@ -205,7 +205,10 @@ fn main() -> ExitCode {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use clap::CommandFactory as _;
+    use regex::Regex;
 
     #[test]
     fn the_reference_has_every_command() {
@@ -231,5 +234,22 @@ mod tests {
         for (key, _) in fields.filter_map(|line| line.trim().strip_prefix("pub(crate) ")?.split_once(':')) {
             assert!(page.contains(&format!("`{key}`")), "docs/agent/configuration.md lacks {key}");
         }
+    }
+
+    #[test]
+    fn the_page_of_the_configuration_has_every_metric() -> anyhow::Result<()> {
+        let page = std::fs::read_to_string("../docs/agent/configuration.md")?;
+        let (_, table) = page.split_once("## Its own metrics").expect("the section");
+        let names = |pattern: &str, text: &str| -> anyhow::Result<BTreeSet<String>> {
+            Ok(Regex::new(pattern)?.captures_iter(text).map(|found| found[1].to_owned()).collect())
+        };
+        let listed: String = table.lines().filter_map(|row| row.split('|').nth(1)).collect();
+        let mut made = names(r#" put\("(\w+)""#, include_str!("status.rs"))?;
+        for file in glob::glob("src/**/*.rs")? {
+            let named = r#"(?:health\.(?:count|set)\("|&\["saturn_agent_)(\w+)""#;
+            made.extend(names(named, &std::fs::read_to_string(file?)?)?);
+        }
+        assert_eq!(names(r"`(\w+)", &listed)?, made);
+        Ok(())
     }
 }

@@ -245,3 +245,16 @@ Ctrl-C stops everything.
         restart = RESTART_AFTER.as_secs(),
     )
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_reference_has_every_command() {
+        let help = super::command().bin_name("saturn demo").render_help();
+        expect_test::expect_file!["../../docs/reference/saturn.md"].assert_eq(&format!(
+            "<!-- Written by `make reference`. -->\n# Commands of saturn\n\n\
+             Without a command, `saturn` runs a node; its flags are the [settings](settings.md).\n\n\
+             ## saturn demo\n\n```text\n{help}```\n"
+        ));
+    }
+}
