@@ -21,11 +21,13 @@ help: ## list the targets
 
 # What browsers show, for the server to embed.
 PAGES := ui/dist/pages/index.html
-$(PAGES): ui/build.sh ui/index.html $(wildcard ui/*.json ui/*.ts ui/*.js) $(shell find ui/src -type f)
+PAGE_SOURCES := ui/build.sh ui/index.html $(wildcard ui/*.json ui/*.ts ui/*.js) $(shell find ui/src -type f)
+$(PAGES): $(PAGE_SOURCES)
 	ui/build.sh
 
 # Cargo tells what to rebuild by the files' times, and a new clone has new ones. So a file that is the same in the
-# checkout that was built last takes its time from there, and every other file becomes new.
+# checkout that was built last takes its time from there, and every other file becomes new. The pages were just built,
+# so their sources must not become newer than they are.
 .PHONY: own-checkout
 own-checkout: $(PAGES)
 	@mkdir -p $(CARGO_TARGET_DIR)
@@ -34,6 +36,7 @@ own-checkout: $(PAGES)
 		find . \( -name .git -o -path ./target -o -name node_modules \) -prune -o -type f -print0 | while read -rd '' file; do \
 			if cmp -s "$$last/$$file" "$$file"; then touch -r "$$last/$$file" "$$file"; else touch "$$file"; fi; \
 		done; \
+		test ! -e $(PAGES) || touch -r $(PAGES) $(PAGE_SOURCES); \
 		echo "$(CURDIR)" > $(CARGO_TARGET_DIR)/last-checkout; \
 	fi
 
