@@ -53,7 +53,8 @@ pub(crate) fn written_bytes(pid: &str) -> Result<u64> {
     Ok(field.trim().parse()?)
 }
 
-/// What a folder takes on disk.
+/// What a folder takes on disk. Space that is reserved beyond the end of a file does not count: it is the same at any size of
+/// the data, and would hide the rest in a short run.
 pub(crate) fn disk_bytes(folder: &Path) -> Result<u64> {
     let mut bytes = 0;
     let mut folders: Vec<PathBuf> = vec![folder.to_owned()];
@@ -61,7 +62,8 @@ pub(crate) fn disk_bytes(folder: &Path) -> Result<u64> {
         for entry in fs::read_dir(&folder).with_context(|| folder.display().to_string())? {
             let entry = entry?;
             let metadata = entry.metadata()?;
-            bytes += metadata.blocks() * STAT_BLOCK_BYTES;
+            bytes += (metadata.blocks() * STAT_BLOCK_BYTES)
+                .min(metadata.len().next_multiple_of(metadata.blksize()));
             if metadata.is_dir() {
                 folders.push(entry.path());
             }
@@ -87,7 +89,11 @@ mod tests {
         let folder = tempfile::tempdir()?;
         fs::create_dir(folder.path().join("inner"))?;
         fs::write(folder.path().join("inner/file"), vec![1; 100_000])?;
-        assert!(disk_bytes(folder.path())? >= 100_000);
+        let reserved = folder.path().join("reserved");
+        fs::write(&reserved, [1])?;
+        let mut fallocate = std::process::Command::new("fallocate");
+        assert!(fallocate.args(["--keep-size", "--length", "1MiB"]).arg(reserved).status()?.success());
+        assert!((100_000..200_000).contains(&disk_bytes(folder.path())?));
         assert!(written_bytes("self")? > 0);
         Ok(())
     }

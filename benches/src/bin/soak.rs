@@ -20,7 +20,7 @@ use saturn_chaos_tests::{Endpoint, now_ms};
 const INTERVAL_MS: i64 = 15_000;
 
 /// How far the data's clock is behind the wall's at the start, in milliseconds: it must not overtake.
-const BEHIND_MS: i64 = 5 * 24 * 3_600_000;
+const BEHIND_MS: i64 = 20 * 24 * 3_600_000;
 
 /// How long a pod lives before another takes its place, in milliseconds of the data's clock.
 const POD_LIFE_MS: i64 = 2 * 3_600_000;
@@ -157,7 +157,8 @@ struct Progress {
 #[tokio::main]
 async fn main() -> Result<()> {
     let options = Options::parse();
-    let subject = Subject::saturn_with(&["--web.enable-admin-api=true"]).await?;
+    // The node's hour for idle series is one of the wall: in it, no pod of this run would ever leave memory.
+    let subject = Subject::saturn_with(&["--web.enable-admin-api=true", "--storage.series-idle=1m"]).await?;
     let endpoint = subject.endpoints().pop().context("an endpoint")?;
     let pods = (options.series / SERIES_PER_POD).max(1);
     let first_ms = (now_ms() / INTERVAL_MS - BEHIND_MS / INTERVAL_MS) * INTERVAL_MS;
@@ -225,6 +226,7 @@ async fn main() -> Result<()> {
     println!("peaks of memory, a sixth of the time each, MiB: {:?}", peaks.map(|bytes| bytes >> 20));
     let disk_bytes = subject.stop().await?;
     println!("{:.2} bytes on disk per sample", disk_bytes as f64 / samples as f64);
+    ensure!(progress.deletes.load(Ordering::Relaxed) > 0, "no pod was deleted: run longer");
     Ok(())
 }
 
@@ -249,8 +251,8 @@ async fn check(model: Model, endpoint: Endpoint, progress: Arc<Progress>) -> Res
         let expected = if deleted.contains(&pod) { &[][..] } else { &samples };
         compare(&endpoint, pod, series, time_ms, expected).await?;
         progress.queries.fetch_add(1, Ordering::Relaxed);
-        // A pod that is gone may be deleted whole.
-        if number % 500 == 0 && model.pod(pod.place, acked_ms + POD_LIFE_MS / 8).life > pod.life + 1 {
+        // A pod that is gone may be deleted whole. Only odd numbers ask about such old ones.
+        if number % 500 == 1 && model.pod(pod.place, acked_ms + POD_LIFE_MS / 8).life > pod.life + 1 {
             delete(&endpoint, pod).await?;
             deleted.insert(pod);
             progress.deletes.fetch_add(1, Ordering::Relaxed);
