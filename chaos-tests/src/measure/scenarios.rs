@@ -148,7 +148,8 @@ impl Row {
         if self.lost > 0 || !self.wrong.is_empty() {
             bail!("{}: {} samples lost; {}", self.fault, self.lost, self.wrong.join("; "));
         }
-        if self.seen.is_empty() {
+        // `doctor` is asked well after the last restart, when a fast cluster has caught up.
+        if self.seen.is_empty() && self.fault != Fault::RollingRestart {
             bail!("{}: the operator saw nothing", self.fault);
         }
         Ok(())
@@ -320,5 +321,27 @@ impl Stage {
     async fn findings(&self, through: usize) -> Result<Vec<String>> {
         let findings = self.cluster.findings(through).await?;
         Ok(findings.into_iter().map(|[_, check, detail]| format!("{check}: {detail}")).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_orderly_restart_may_go_unseen() {
+        let unseen = |fault| Row {
+            fault,
+            write_gap: Duration::ZERO,
+            query_gap: Duration::ZERO,
+            whole_after: Duration::ZERO,
+            acked: 1,
+            lost: 0,
+            wrong: Vec::new(),
+            seen: Vec::new(),
+        };
+        let allowed: Vec<Fault> =
+            Fault::ALL.into_iter().filter(|fault| unseen(*fault).check().is_ok()).collect();
+        assert_eq!(allowed, [Fault::RollingRestart]);
     }
 }
