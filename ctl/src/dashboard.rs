@@ -158,7 +158,10 @@ pub(crate) async fn run(api: &Api, command: &DashboardCommand, output: Output) -
                     stored["data"]["version"]
                 ));
                 for mistake in mistakes {
-                    output::tell(&format!("warning: {}: {mistake}\n", file.display()));
+                    output::tell(&format!(
+                        "warning: {}: {mistake}. Write the query in PromQL and load the file again\n",
+                        file.display()
+                    ));
                 }
             }
         }
