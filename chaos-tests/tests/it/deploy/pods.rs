@@ -59,9 +59,7 @@ kubectl() {
 "#;
 
 fn run(command: &str) -> Result<()> {
-    let output = Command::new("sh").args(["-ec", command]).output()?;
-    ensure!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
+    host::run(Command::new("sh").args(["-ec", command])).map(drop)
 }
 
 /// A client of the API server, as people use it.
