@@ -157,7 +157,7 @@ struct Progress {
 #[tokio::main]
 async fn main() -> Result<()> {
     let options = Options::parse();
-    // The node's hour for idle series is one of the wall: in it, no pod of this run would ever leave memory.
+    // By default an idle series stays for an hour of real time, so no pod of this run would leave memory.
     let subject = Subject::saturn_with(&["--web.enable-admin-api=true", "--storage.series-idle=1m"]).await?;
     let endpoint = subject.endpoints().pop().context("an endpoint")?;
     let pods = (options.series / SERIES_PER_POD).max(1);
