@@ -146,11 +146,8 @@ fn complaints(id: &str, report: &NodeReport) -> Vec<Finding> {
         add(verdict, "certificate", detail);
     }
     for (member, silence) in &report.unreachable {
-        add(
-            Verdict::Fail,
-            "network",
-            format!("cannot reach {member} {silence}. Check firewalls and routes between the two"),
-        );
+        let advice = format!("If this lasts while {member} runs, check firewalls and routes between the two");
+        add(Verdict::Fail, "network", format!("cannot reach {member} {silence}. {advice}"));
     }
     if let Some(ratio) = report.resent_segments_ratio {
         let detail = format!(
@@ -282,7 +279,7 @@ mod tests {
             "expires in 3 days; then clients refuse",
             "has expired, so other nodes refuse",
             "clock confirm",
-            "cannot reach n2 since noon",
+            "cannot reach n2 since noon: timed out. If this lasts while n2 runs, check firewalls",
             "5.0 % of its TCP segments",
             "since noon; it is catching up",
         ];
