@@ -232,7 +232,7 @@ bench-credentials: build ## what it costs a node to know who writes
 	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/credentials $(BENCH_FLAGS)
 
 .PHONY: soak
-soak: build ## an hour at half of the peak, every answer compared with a model
+soak: build ## an hour at up to half of the peak, every answer compared with a model
 	cargo build --locked --release --package saturn-benches --bin soak
 	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/soak $(BENCH_FLAGS)
 

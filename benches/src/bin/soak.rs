@@ -1,4 +1,4 @@
-//! `soak`: one Saturn node for a long time at half of its peak, with series that come and go, deletes,
+//! `soak`: one Saturn node for a long time at up to half of its peak, with series that come and go, deletes,
 //! queries and merges. Every answer is compared with a model; memory is watched.
 //!
 //! Run it by `make soak`. The data's clock runs faster than the wall's: a round of all series is 15 s of it.
