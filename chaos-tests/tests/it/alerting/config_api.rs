@@ -77,11 +77,12 @@ async fn rules_and_configurations_are_managed_as_in_cortex() -> Result<()> {
 async fn alerts_of_a_prometheus_go_on() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "team-a");
-    // A Prometheus has seen the alert for 40 minutes, until 10 minutes ago.
+    // A Prometheus has seen the alert for 35 minutes, until 15 minutes ago. A sample of up to 10 minutes ago would count as late,
+    // and the tenant's rules would wait half a minute for more of its kind.
     let (now, minute) = (now_ms(), 60_000);
     let began = (now - 50 * minute) / 1000;
     let labels = [("__name__", "ALERTS_FOR_STATE"), ("alertname", "Old"), ("severity", "page")];
-    let written = endpoint.write(&[Series::new(&labels, &[(now - 10 * minute, began as f64)])]).await?;
+    let written = endpoint.write(&[Series::new(&labels, &[(now - 15 * minute, began as f64)])]).await?;
     ensure!(written.status == 204, "{written:?}");
     let rule = "{alert: Old, expr: vector(1), for: 30m, labels: {severity: page}}";
     set_rules(&endpoint, "ns", &format!("{{name: g, interval: 1s, rules: [{rule}]}}")).await?;
