@@ -1,6 +1,7 @@
 //! Clients that take more than they should: the node refuses them, lives, and serves the others. A short form of
 //! `make overload`, and what a cluster does when all of its nodes have too much to do.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -29,19 +30,23 @@ async fn a_small_node_outlives_heavy_queries_and_silent_clients() -> Result<()> 
 
 /// One sender at each node, each as fast as it can. One node stands still for most of the time, and gets all that the others
 /// take: its own sender must get its share all the same.
+///
+/// Each stop is longer than the 200 ms after which a node asks the others to wait. With shorter ones it asks only if it falls
+/// behind, and that depends on the machine.
 #[tokio::test]
 async fn the_slowest_node_is_not_starved() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.tolerate(Tolerance::Warnings);
-    let end = Instant::now() + Duration::from_secs(20);
+    // Until the others have heard of it, they are ahead.
+    let [begin, end] = [10, 20].map(|seconds| Instant::now() + Duration::from_secs(seconds));
     let senders =
-        [0, 1, 2].map(|index| tokio::spawn(send_until(end, cluster.endpoint(index, "senders"), index)));
+        [0, 1, 2].map(|index| tokio::spawn(send(begin..end, cluster.endpoint(index, "senders"), index)));
     let slowest = cluster.process(0)?;
     while Instant::now() < end {
         slowest.signal(Signal::Stop)?;
-        tokio::time::sleep(Duration::from_millis(70)).await;
+        tokio::time::sleep(Duration::from_millis(240)).await;
         slowest.signal(Signal::Continue)?;
-        tokio::time::sleep(Duration::from_millis(30)).await;
+        tokio::time::sleep(Duration::from_millis(60)).await;
     }
     let mut accepted = Vec::new();
     for sender in senders {
@@ -55,16 +60,18 @@ async fn the_slowest_node_is_not_starved() -> Result<()> {
     cluster.finish().await
 }
 
-async fn send_until(end: Instant, endpoint: Endpoint, sender: usize) -> Result<usize> {
+/// Sends until a span of time is over, and counts the requests that are accepted within it.
+async fn send(counted: Range<Instant>, endpoint: Endpoint, sender: usize) -> Result<usize> {
     let mut accepted = 0;
-    while Instant::now() < end {
+    while Instant::now() < counted.end {
         let time = now_ms();
         let series = |i: usize| {
             let labels = [("__name__", "m"), ("i", &i.to_string()), ("sender", &sender.to_string())];
             Series::new(&labels, &[(time, 1.0)])
         };
         let series: Vec<Series> = (0..500).map(series).collect();
-        accepted += usize::from(endpoint.write(&series).await?.status == 204);
+        let status = endpoint.write(&series).await?.status;
+        accepted += usize::from(status == 204 && counted.contains(&Instant::now()));
     }
     Ok(accepted)
 }
