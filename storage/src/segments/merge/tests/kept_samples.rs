@@ -1,0 +1,127 @@
+//! The samples that are kept of each day: they come and go with it, and stand deaths and damage.
+
+use super::*;
+
+/// Numbers of the kept samples' segments.
+fn kept(engine: &Engine) -> Vec<u64> {
+    let shard = engine.store().known_shard(ShardId(1)).expect("known");
+    shard.kept_segments().iter().map(|kept| kept.segment.key.segment).collect()
+}
+
+#[test]
+fn kept_samples_come_and_go_with_their_day() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open(dir.path(), Some(Duration::from_secs(30 * 24 * 3600)));
+    let minutes = (0..24 * 60).map(|t| (1, i64::from(t) * 60_000, f64::from(t)));
+    append(&engine, &minutes.collect::<Vec<_>>());
+    engine.flush().expect("flushed");
+    engine.maintain(TimestampMs(23 * HOUR)).expect("merged");
+    assert_eq!(kept(&engine), [0; 0], "the day is not over");
+    engine.maintain(TimestampMs(26 * HOUR)).expect("merged");
+    let first = kept(&engine);
+    assert_eq!(first.len(), 2);
+
+    let ends = Windows { first_ms: 0, last_ms: 24 * HOUR, step_ms: HOUR, range_ms: 300_000, figure: None };
+    let read = |engine: &Engine| {
+        let selection = Selection { windows: Some(ends), ..everything() };
+        let series = engine.select(ShardId(1), &selection, 10).expect("selected").swap_remove(0);
+        (series.timestamps.len(), series.left_out.counts.iter().sum::<u32>())
+    };
+    let (few, left_out) = read(&engine);
+    assert_eq!((few < 250, few + left_out as usize), (true, 24 * 60));
+    // A late sample, in memory, then on disk, then in its day.
+    append(&engine, &[(1, 5 * HOUR + 7, 1.0)]);
+    assert_eq!(read(&engine), (24 * 60 + 1, 0));
+    engine.flush().expect("flushed");
+    assert_eq!(read(&engine), (24 * 60 + 1, 0));
+    for _ in 0..LATE_NUMBERS {
+        append(&engine, &[(1, 26 * HOUR, 1.0)]);
+        engine.flush().expect("flushed");
+        engine.maintain(TimestampMs(26 * HOUR)).expect("merged");
+    }
+    let (few, left_out) = read(&engine);
+    assert_eq!((few < 260, few + left_out as usize), (true, 24 * 60 + 2));
+    assert!(kept(&engine).iter().all(|number| !first.contains(number)), "they were made anew");
+
+    // Deleted samples are hidden at once, and kept samples of the others are made.
+    let (start, end) = (TimestampMs(0), TimestampMs(2 * HOUR));
+    engine.delete_series(&Selection { start, end, ..everything() }).expect("deleted");
+    assert_eq!(read(&engine), (22 * 60 + 1, 0));
+    engine.clean_tombstones().expect("merged");
+    let (few, left_out) = read(&engine);
+    assert_eq!((few < 250, few + left_out as usize), (true, 22 * 60 + 1));
+
+    drop(engine);
+    let engine = open(dir.path(), Some(Duration::from_secs(30 * 24 * 3600)));
+    assert_eq!(read(&engine), (few, left_out), "after a start");
+    engine.maintain(TimestampMs(FAR)).expect("expired");
+    assert_eq!((kept(&engine), engine.store().rocks.tables()), (vec![], 0));
+}
+
+/// Whoever dies while days are merged or joined goes on after the next start, and ends with the same.
+#[test]
+fn kept_samples_stand_a_death_at_each_step() {
+    let windows = Windows { first_ms: 0, last_ms: 72 * HOUR, step_ms: HOUR, range_ms: 300_000, figure: None };
+    let read = |engine: &Engine, windows| {
+        let series = engine.select(ShardId(1), &Selection { windows, ..everything() }, 10).expect("selected");
+        let of = |series: &SeriesColumns| (series.digest(i64::MIN), series.len());
+        series.iter().map(of).collect::<Vec<_>>()
+    };
+    let samples: Vec<_> = (0..3 * 24 * 60)
+        .flat_map(|t| [1, 2].map(|series| (series, i64::from(t) * 60_000, f64::from(t % 700))))
+        .collect();
+    let steps = crate::STEPS.iter().filter(|step| step.starts_with("merge: ") || step.starts_with("join: "));
+    let mut ends = Vec::new();
+    for step in steps {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let (node, after) = (dir.path().join("node"), dir.path().join("after"));
+        let (from, to) = (node.clone(), after.clone());
+        let held = open_that(&node, step, move |_| copy_dir(&from, &to));
+        let engine = held.get().expect("open");
+        append(engine, &samples);
+        engine.flush().expect("flushed");
+        let all = read(engine, None);
+        engine.maintain(TimestampMs(FAR)).expect("merged");
+        let again = open(&after, None);
+        assert_eq!(read(&again, None), all, "{step}");
+        again.maintain(TimestampMs(FAR)).expect("merged");
+        assert_eq!(read(&again, None), all, "{step}");
+        assert_eq!(read(&again, Some(windows)), read(engine, Some(windows)), "{step}");
+        assert_eq!(
+            again.store().rocks.tables(),
+            engine.store().rocks.tables(),
+            "{step}: no file is left over"
+        );
+        ends.push((read(&again, Some(windows)), again.store().rocks.tables()));
+    }
+    assert!(ends.iter().all(|end| *end == ends[0]), "{ends:?}");
+    assert_eq!(ends[0].1, 3 + Kind::USUAL.len(), "three days, and what is kept of all of them");
+}
+
+#[test]
+fn damaged_kept_samples_are_made_anew() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open(dir.path(), None);
+    append(&engine, &(0..24 * 60).map(|t| (1, i64::from(t) * 60_000, f64::from(t * t))).collect::<Vec<_>>());
+    engine.flush().expect("flushed");
+    engine.maintain(TimestampMs(FAR)).expect("merged");
+    let number = kept(&engine)[0];
+    let files = engine.store().rocks.data_files().expect("listed");
+    let file = files.iter().find(|file| file.segment.1 == number).expect("there");
+    let path = dir.path().join("rocks").join(&file.name);
+    drop(engine);
+    let mut bytes = fs::read(&path).expect("read");
+    bytes[40] ^= 1;
+    fs::write(&path, bytes).expect("written");
+
+    let engine = open(dir.path(), None);
+    let windows = Windows { first_ms: 0, last_ms: 24 * HOUR, step_ms: HOUR, range_ms: 300_000, figure: None };
+    let selection = Selection { windows: Some(windows), ..everything() };
+    let read = || engine.select(ShardId(1), &selection, 10).expect("selected")[0].timestamps.len();
+    assert_eq!(read(), 24 * 60, "all samples are read instead");
+    assert_eq!(engine.scrub().expect("scrubbed").damage.len(), 1);
+    assert_eq!(kept(&engine).len(), 1);
+    engine.maintain(TimestampMs(FAR)).expect("merged");
+    assert!(engine.scrub().expect("scrubbed").is_clean());
+    assert!(read() < 250);
+}
