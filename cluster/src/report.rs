@@ -139,6 +139,13 @@ impl RingStatus {
         placement.shards.iter().any(|record| reached(record) >= record.quorum())
     }
 
+    /// Whether too few replicas of a shard are up, as far as gossip knows.
+    pub(crate) fn lacks_quorum(&self, shard: ShardId) -> bool {
+        let placement = self.placement();
+        let alive = alive_replicas(&self.view.borrow(), placement.as_deref());
+        alive.get(usize::from(shard.0)).is_some_and(|(alive, _, quorum)| alive < quorum)
+    }
+
     fn leader(&self) -> Option<String> {
         let groups = self.groups()?;
         let leader = groups.name_of(groups.status(GroupId::CLUSTER)?.leader);

@@ -37,6 +37,15 @@ impl Cluster {
         authority.groups.led().into_iter().map(|(shard, term)| Lead { shard, term }).collect()
     }
 
+    /// A lead with which rows can only be read, if the shard has no quorum and this node has a replica of it. These rows may lack
+    /// the last changes.
+    pub fn stand_in(&self, shard: ShardId) -> Option<Lead> {
+        let authority = self.authority().ok()?;
+        let is_replica = authority.placement.load().record(shard)?.slots.contains(&authority.me);
+        // No leader has this term.
+        (is_replica && self.0.ring.lacks_quorum(shard)).then_some(Lead { shard, term: 0 })
+    }
+
     /// Returns if this node still leads a group, and has applied everything that was committed before the call.
     ///
     /// # Errors

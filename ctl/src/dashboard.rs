@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::api::{Api, Tenant};
 use crate::read;
-use crate::terminal::exit::Exit;
+use crate::terminal::exit::{Exit, warned};
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::layout;
 use crate::time::{self, Time};
@@ -136,11 +136,13 @@ pub(crate) async fn run(api: &Api, command: &DashboardCommand, output: Output) -
                 let rows: Vec<_> = dashboards.as_array().into_iter().flatten().map(row).collect();
                 layout(&["UID", "TITLE", "VERSION", "CHANGED", "BY"], &rows)
             })?;
+            return Ok(warned(&answer.warnings));
         }
         DashboardCommand::Get { uid, version, tenant } => {
             let version: Vec<_> = version.iter().map(|version| ("version", version.to_string())).collect();
             let answer = api.get(&path_of(uid), tenant.name(), &version).await?;
             output::print(&(serde_json::to_string_pretty(&answer.data["dashboard"])? + "\n"))?;
+            return Ok(warned(&answer.warnings));
         }
         DashboardCommand::Load { files, tenant } => {
             for file in files {

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use super::output;
 use crate::api::Refused;
 
 /// The outcome of a command, by its exit code.
@@ -33,6 +34,12 @@ Exit codes:
   4  nothing was changed: it would lose data, or it was not confirmed
   5  --wait gave up; the moves go on
   6  the result is incomplete: a part of the cluster did not answer";
+
+/// Prints the warnings of an answer. With any, the result is incomplete.
+pub(crate) fn warned(warnings: &[String]) -> Exit {
+    warnings.iter().for_each(|warning| output::complain(warning));
+    if warnings.is_empty() { Exit::Success } else { Exit::Incomplete }
+}
 
 /// A mistake on the command line that clap cannot see.
 #[derive(Debug, thiserror::Error)]

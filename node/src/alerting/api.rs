@@ -23,8 +23,9 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{delete, get, post};
 
-use super::questions::Reply;
+use super::questions::{Reply, Source};
 use super::{Alerting, invitation};
+use crate::api::params::Params;
 use crate::api::small;
 
 /// Largest body of a request with alerts.
@@ -88,6 +89,11 @@ pub(crate) fn managing(alerting: Arc<Alerting>) -> Router {
             .route(&format!("{before}/api/v2/silence/{{id}}"), delete(alertmanager::delete_silence));
     }
     small(routes).with_state(alerting)
+}
+
+/// Who may give a text as YAML. That has no place for a warning, so a replica answers only if the client has asked for that.
+fn source_of_yaml(params: &Params) -> Source {
+    if params.get("partial_response") == Some("true") { Source::OwnerOrReplica } else { Source::Owner }
 }
 
 /// A text as Mimir and Cortex answer it.

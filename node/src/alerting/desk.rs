@@ -84,12 +84,9 @@ fn rules_place(namespace: &str, group: &str) -> String {
 const CONFIGURATION_PLACE: &str = "alertmanager";
 
 impl Desk {
-    /// The desk that these rows hold.
-    pub(super) fn open(
-        ledger: Arc<Ledger>,
-        tenant: TenantId,
-        rows: Vec<(String, Vec<u8>)>,
-    ) -> Result<Self, String> {
+    /// The desk of a tenant, as it is stored.
+    pub(super) fn open(ledger: Arc<Ledger>, tenant: TenantId) -> Result<Self, String> {
+        let rows = ledger.rows(&key(["desk", tenant.as_str(), ""]))?;
         let (mut rules, mut configuration, mut records) = (BTreeMap::new(), None, Vec::new());
         for (key, value) in rows {
             match parts(&key).get(2).map(String::as_str) {

@@ -16,7 +16,7 @@ use super::ending;
 use super::evaluator::Evaluator;
 use super::ledger::Ledger;
 use super::questions::GroupReport;
-use super::stored::{GroupName, StoredGroup, key, parts, put, read, remove, state_key};
+use super::stored::{GroupName, StoredGroup, parts, put, read, remove, state_key};
 
 /// Time between two looks at which groups this node leads.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -217,8 +217,7 @@ impl Owner {
         if let Some((desk, _)) = desks.get(tenant) {
             return Ok(Arc::clone(desk));
         }
-        let rows = self.ledger.rows(&key(["desk", tenant.as_str(), ""]))?;
-        let desk = Arc::new(Desk::open(Arc::clone(&self.ledger), tenant.clone(), rows)?);
+        let desk = Arc::new(Desk::open(Arc::clone(&self.ledger), tenant.clone())?);
         let task = Task::spawn("alerts of a tenant", Arc::clone(&desk).run());
         desks.insert(tenant.clone(), (Arc::clone(&desk), task));
         Ok(desk)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use saturn_cluster::Refusal;
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ring::NodeId;
 use saturn_ruler::rules::{GroupState, Timing};
@@ -13,7 +14,10 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::Alerting;
+use super::desk::Desk;
+use super::ledger::Ledger;
 use super::stored::{Dashboard, Event, GroupName, StoredGroup, What, desk_shard, key, read};
+use crate::api::answer::Warnings;
 use crate::api::error::ApiError;
 use crate::archiving::{Archiving, Order, Release};
 use crate::ingest::delays::{self, Counts};
@@ -110,6 +114,15 @@ pub(super) enum Request {
     Mark(Event),
     /// Something about dashboards.
     Dashboards(OfDashboards),
+}
+
+/// Who may answer a question that only reads a desk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    /// The owner of its shard.
+    Owner,
+    /// The same, or this node's replica if the shard has no quorum.
+    OwnerOrReplica,
 }
 
 /// What a desk is asked about dashboards.
@@ -272,6 +285,24 @@ impl Alerting {
         self.ask_owner(shard, &Ask::Desk { tenant: tenant.clone(), request }).await
     }
 
+    /// The same for a request that changes nothing. A warning says if a replica has answered.
+    pub(super) async fn read_desk(
+        self: &Arc<Self>,
+        tenant: &TenantId,
+        request: Request,
+        source: Source,
+    ) -> Result<(Reply, Warnings), ApiError> {
+        let (cluster, shard) = (self.now.cluster()?, desk_shard(tenant, self.shards(tenant)?));
+        let Some(lead) = cluster.stand_in(shard).filter(|_| source == Source::OwnerOrReplica) else {
+            return Ok((self.ask_desk(tenant, request).await?, Warnings::default()));
+        };
+        let ledger = Arc::new(Ledger::new(Arc::clone(self), cluster.clone(), lead));
+        let desk = Desk::open(ledger, tenant.clone()).map_err(ApiError::unavailable)?;
+        let reply = desk.answer(request).await.map_err(ApiError::unavailable)?;
+        let warning = format!("shard {shard} has no quorum: the answer may lack the last changes");
+        Ok((reply, Warnings { missing: vec![warning], ..Warnings::default() }))
+    }
+
     /// Gives groups to those who evaluate them. All are in one shard.
     pub(super) async fn assign(&self, groups: Vec<StoredGroup>) -> Result<(), ApiError> {
         let Some(first) = groups.first() else { return Ok(()) };
@@ -280,7 +311,12 @@ impl Alerting {
     }
 
     async fn ask_owner<A: DeserializeOwned>(&self, shard: ShardId, ask: &Ask) -> Result<A, ApiError> {
-        let answer = self.now.cluster()?.ask(shard, ask.json()).await?;
+        let answer = self.now.cluster()?.ask(shard, ask.json()).await.map_err(|refusal| match refusal {
+            Refusal::Unavailable(reason) => ApiError::unavailable(format!(
+                "the leader of shard {shard} does not answer: {reason}. See `saturnctl ring status`"
+            )),
+            refusal => refusal.into(),
+        })?;
         serde_json::from_slice(&answer).map_err(|error| unreadable(&error))
     }
 

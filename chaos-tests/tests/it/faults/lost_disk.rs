@@ -15,6 +15,8 @@ use saturn_chaos_tests::{
 };
 
 const TENANT: &str = "lost";
+/// So many tenants that other nodes lead the shards of some.
+const AUTHORS: [&str; 4] = ["a", "b", "c", "d"];
 const LIMIT: Duration = Duration::from_secs(60);
 const LOSS: &str = "the disk lost acknowledged data";
 /// Older than what is compared from time to time.
@@ -198,10 +200,15 @@ async fn an_empty_data_directory_takes_the_place_of_a_lost_one() -> Result<()> {
 }
 
 #[tokio::test]
-async fn after_two_lost_disks_the_last_node_says_so_and_gives_its_samples() -> Result<()> {
+async fn after_two_lost_disks_the_last_node_says_so_and_gives_what_it_has() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let sample = [Series::new(&[("__name__", "precious")], &[(now_ms() - 1000, 7.0)])];
     ensure!(cluster.endpoint(0, TENANT).write(&sample).await?.status == 204);
+    for tenant in AUTHORS {
+        store_texts(&cluster.endpoint(0, tenant)).await?;
+    }
+    // A follower applies a change a moment after its leader.
+    tokio::time::sleep(Duration::from_secs(2)).await;
     cluster.tolerate(Tolerance::Errors);
     cluster.kill9(1)?;
     cluster.kill9(2)?;
@@ -219,5 +226,33 @@ async fn after_two_lost_disks_the_last_node_says_so_and_gives_its_samples() -> R
     ensure!(cluster.saturnctl(0, &export[..6]).is_err(), "nobody gets a part without asking for it");
     let text = cluster.saturnctl(0, &export)?;
     ensure!(text.starts_with("precious"), "{text}");
+
+    for tenant in AUTHORS {
+        let rules = cluster.saturnctl(0, &["rules", "get", "shop", "--tenant", tenant, "--partial"])?;
+        ensure!(rules.starts_with("groups:") && rules.contains("precious:sum"), "{rules}");
+        let config = cluster.saturnctl(0, &["alerts", "config", "get", "--tenant", tenant, "--partial"])?;
+        ensure!(config.contains("receiver: nobody"), "{config}");
+        for path in ["/api/v1/dashboards", "/api/v1/dashboards/mine"] {
+            let shown = cluster.endpoint(0, tenant).get(path, &[]).await?;
+            ensure!(shown.text.contains("Precious") && shown.text.contains("has no quorum"), "{shown:?}");
+        }
+    }
     cluster.finish().await
+}
+
+/// Stores a group of rules, an Alertmanager configuration and a dashboard.
+async fn store_texts(endpoint: &Endpoint) -> Result<()> {
+    let config = "alertmanager_config: |\n  route: {receiver: nobody}\n  receivers: [{name: nobody}]\n";
+    for (path, text) in [
+        (
+            "/config/v1/rules/shop",
+            "{name: g, interval: 1h, rules: [{record: 'precious:sum', expr: sum(precious)}]}",
+        ),
+        ("/am/api/v1/alerts", config),
+        ("/api/v1/dashboards", r#"{"uid": "mine", "title": "Precious", "panels": []}"#),
+    ] {
+        let reply = endpoint.send(endpoint.request("POST", path)?.body(text)).await?;
+        ensure!((200..300).contains(&reply.status), "{path}: {reply:?}");
+    }
+    Ok(())
 }

@@ -8,9 +8,9 @@ use saturn_ruler::alertmanager::matchers::{Syntax, parse_matchers};
 use serde_json::{Value, json};
 
 use super::files::Files;
-use crate::alerting::rules::live::{changes, text_of, versions};
+use crate::alerting::rules::live::{Source, changes, text_of, versions};
 use crate::api::{Api, Refused, Tenant};
-use crate::terminal::exit::{Exit, WrongUsage};
+use crate::terminal::exit::{Exit, WrongUsage, warned};
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{counted, layout};
 use crate::time::{self, DefaultRange, Range, now_ms, rfc3339, unix_seconds};
@@ -119,7 +119,7 @@ pub(crate) struct Silence {
 #[derive(Subcommand)]
 pub(crate) enum ConfigurationCommand {
     /// Print the configuration that is in force, as it was stored.
-    Get(Tenant),
+    Get(Source),
     /// Store a configuration file of Alertmanager. It is in force at once.
     Load {
         #[command(flatten)]
@@ -186,11 +186,6 @@ pub(crate) async fn run(api: &Api, command: &LiveCommand, output: Output) -> any
         }
         LiveCommand::Silence(command) => silence(api, command, output).await,
     }
-}
-
-fn warned(warnings: &[String]) -> Exit {
-    warnings.iter().for_each(|warning| output::complain(warning));
-    if warnings.is_empty() { Exit::Success } else { Exit::Incomplete }
 }
 
 async fn history(api: &Api, args: &History, output: Output) -> anyhow::Result<Exit> {
@@ -310,8 +305,8 @@ pub(crate) async fn configure(
     output: Output,
 ) -> anyhow::Result<Exit> {
     match command {
-        ConfigurationCommand::Get(tenant) => {
-            let text = api.plain((Method::GET, CONFIGURATION), tenant.name(), String::new()).await;
+        ConfigurationCommand::Get(source) => {
+            let text = source.get(api, CONFIGURATION).await;
             let is_missing =
                 text.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(Refused::is_not_found));
             anyhow::ensure!(

@@ -13,7 +13,7 @@ use similar::TextDiff;
 
 use super::{complain_of, load};
 use crate::api::{Api, Tenant, parse_label};
-use crate::terminal::exit::{Exit, WrongUsage};
+use crate::terminal::exit::{Exit, WrongUsage, warned};
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{counted, layout};
 
@@ -43,7 +43,25 @@ pub(crate) struct Place {
     /// Group in it.
     group: Option<String>,
     #[command(flatten)]
+    source: Source,
+}
+
+/// Whose text is printed, and from where.
+#[derive(Args)]
+pub(crate) struct Source {
+    /// If the cluster has lost its quorum: take what this node has. It may lack the last changes.
+    #[arg(long)]
+    partial: bool,
+    #[command(flatten)]
     tenant: Tenant,
+}
+
+impl Source {
+    /// The text at a path of the API.
+    pub(crate) async fn get(&self, api: &Api, path: &str) -> anyhow::Result<String> {
+        let parameters = if self.partial { "?partial_response=true" } else { "" };
+        api.plain((Method::GET, &format!("{path}{parameters}")), self.tenant.name(), String::new()).await
+    }
 }
 
 #[derive(Args)]
@@ -106,12 +124,12 @@ pub(crate) fn path(namespace: &str, group: Option<&str>) -> anyhow::Result<Strin
 pub(crate) async fn run(api: &Api, command: &LiveCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         LiveCommand::Ls(tenant) => list(api, tenant, output).await,
-        LiveCommand::Get(Place { namespace, group, tenant }) => {
+        LiveCommand::Get(Place { namespace, group, source }) => {
             let path = match namespace {
                 Some(namespace) => path(namespace, group.as_deref())?,
                 None => "/config/v1/rules".to_owned(),
             };
-            let mut text = api.plain((Method::GET, &path), tenant.name(), String::new()).await?;
+            let mut text = source.get(api, &path).await?;
             if let (Some(_), None, Some((_namespace, groups))) = (namespace, group, text.split_once('\n')) {
                 text = format!("groups:\n{groups}");
             }
@@ -187,8 +205,7 @@ async fn list(api: &Api, tenant: &Tenant, output: Output) -> anyhow::Result<Exit
         });
         layout(&["NAMESPACE", "GROUP", "RULE", "STATE", "HEALTH", "LAST ERROR"], &rows.collect::<Vec<_>>())
     })?;
-    answer.warnings.iter().for_each(|warning| output::complain(warning));
-    Ok(if answer.warnings.is_empty() { Exit::Success } else { Exit::Incomplete })
+    Ok(warned(&answer.warnings))
 }
 
 fn row(group: &Value, rule: &Value) -> Vec<String> {

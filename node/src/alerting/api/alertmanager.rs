@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{plain, refused, yaml};
+use super::{plain, refused, source_of_yaml, yaml};
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenant;
 use crate::alerting::Alerting;
@@ -97,8 +97,12 @@ pub(super) fn configuration() -> MethodRouter<Arc<Alerting>> {
     get(show).post(set).delete(remove)
 }
 
-async fn show(State(alerting): State<Arc<Alerting>>, Tenant(tenant): Tenant) -> Result<Response, ApiError> {
-    let reply = alerting.ask_desk(&tenant.id, Request::Configuration).await?;
+async fn show(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let (reply, _) = alerting.read_desk(&tenant.id, Request::Configuration, source_of_yaml(&params)).await?;
     let document: Option<Document> =
         serde_json::from_value(reply.body).map_err(|error| ApiError::internal(error.to_string()))?;
     let text = document.and_then(|document| document.text);

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenant;
 use crate::alerting::Alerting;
-use crate::alerting::questions::{OfDashboards, Reply, Request};
+use crate::alerting::questions::{OfDashboards, Reply, Request, Source};
 use crate::alerting::stored::{Dashboard, Document, pack, unpack};
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
@@ -80,7 +80,19 @@ async fn ask<A: DeserializeOwned>(
     tenant: &Tenant,
     request: OfDashboards,
 ) -> Result<A, ApiError> {
-    let Reply { status, body } = alerting.ask_desk(&tenant.0.id, Request::Dashboards(request)).await?;
+    content(alerting.ask_desk(&tenant.0.id, Request::Dashboards(request)).await?)
+}
+
+/// People look at dashboards most when nodes are down, so a replica may answer.
+async fn read(
+    alerting: &Arc<Alerting>,
+    tenant: &Tenant,
+    request: OfDashboards,
+) -> Result<(Reply, Warnings), ApiError> {
+    alerting.read_desk(&tenant.0.id, Request::Dashboards(request), Source::OwnerOrReplica).await
+}
+
+fn content<A: DeserializeOwned>(Reply { status, body }: Reply) -> Result<A, ApiError> {
     let text = || body.as_str().unwrap_or_default().to_owned();
     match StatusCode::from_u16(status) {
         Ok(StatusCode::OK) => {
@@ -97,7 +109,8 @@ pub(super) async fn list(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
 ) -> Result<Response, ApiError> {
-    let own: Vec<Dashboard> = ask(&alerting, &tenant, OfDashboards::List).await?;
+    let (reply, warnings) = read(&alerting, &tenant, OfDashboards::List).await?;
+    let own: Vec<Dashboard> = content(reply)?;
     let shipped = SHIPPED.iter().filter(|shipped| own.iter().all(|own| own.uid != shipped.uid));
     let shipped = shipped.map(|shipped| {
         json!({"uid": shipped.uid, "title": shipped.title, "tags": shipped.tags, "version": 0, "needs": shipped.needs})
@@ -107,7 +120,7 @@ pub(super) async fn list(
         json!({"uid": uid, "title": title, "tags": tags, "version": document.version, "time": time, "by": by})
     });
     let all: Vec<Value> = own.chain(shipped).collect();
-    Ok(success_of(&json!({ "dashboards": all }), &Warnings::default()))
+    Ok(success_of(&json!({ "dashboards": all }), &warnings))
 }
 
 /// The dashboard in a path, which can hold the tenant, too.
@@ -125,7 +138,8 @@ pub(super) async fn show(
 ) -> Result<Response, ApiError> {
     let version = number(&params, "version")?;
     let request = OfDashboards::Show { uid: uid.clone(), version };
-    let (text, version) = match ask::<Dashboard>(&alerting, &tenant, request).await {
+    let (reply, warnings) = read(&alerting, &tenant, request).await?;
+    let (text, version) = match content::<Dashboard>(reply) {
         Ok(Dashboard { document, .. }) => {
             let text = unpack(document.text.as_deref().unwrap_or_default()).map_err(ApiError::internal)?;
             (text, document.version)
@@ -137,7 +151,7 @@ pub(super) async fn show(
     };
     let dashboard: Value =
         serde_json::from_str(&text).map_err(|error| ApiError::internal(error.to_string()))?;
-    Ok(success_of(&json!({"dashboard": dashboard, "version": version}), &Warnings::default()))
+    Ok(success_of(&json!({"dashboard": dashboard, "version": version}), &warnings))
 }
 
 fn number(params: &Params, name: &'static str) -> Result<Option<u64>, ApiError> {

@@ -14,10 +14,10 @@ use saturn_ruler::rules::{
 };
 use serde::Deserialize;
 
-use super::{plain, refused, yaml};
+use super::{plain, refused, source_of_yaml, yaml};
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenant;
-use crate::alerting::questions::{Ask, GroupReport, Reply, Request};
+use crate::alerting::questions::{Ask, GroupReport, Reply, Request, Source};
 use crate::alerting::stored::{GroupName, StoredGroup};
 use crate::alerting::{Alerting, INTERVAL_MS};
 use crate::api::answer::{Warnings, success_of};
@@ -52,10 +52,11 @@ impl Known {
 
 impl Alerting {
     pub(super) async fn stored_groups(
-        &self,
+        self: &Arc<Self>,
         tenant: &TenantId,
+        source: Source,
     ) -> Result<Vec<(StoredGroup, Group)>, ApiError> {
-        let Reply { body, .. } = self.ask_desk(tenant, Request::Rules).await?;
+        let (Reply { body, .. }, _) = self.read_desk(tenant, Request::Rules, source).await?;
         let groups: Vec<StoredGroup> =
             serde_json::from_value(body).map_err(|error| ApiError::internal(error.to_string()))?;
         let parsed = |stored: StoredGroup| {
@@ -66,10 +67,10 @@ impl Alerting {
     }
 
     /// The tenant's groups with their states. Those that nobody evaluates at the moment have none.
-    async fn known_groups(&self, tenant: &TenantId) -> Result<(Vec<Known>, Warnings), ApiError> {
+    async fn known_groups(self: &Arc<Self>, tenant: &TenantId) -> Result<(Vec<Known>, Warnings), ApiError> {
         let (ask, only) = (Ask::States(tenant.clone()), [tenant.clone()]);
         let (groups, states, delays) = tokio::join!(
-            self.stored_groups(tenant),
+            self.stored_groups(tenant, Source::Owner),
             self.ask_all::<Vec<GroupReport>>(&ask),
             self.delays(&only)
         );
@@ -134,11 +135,12 @@ pub(super) async fn alerts(
 
 /// Groups by namespace, from those that are wanted.
 async fn listed(
-    alerting: &Alerting,
+    alerting: &Arc<Alerting>,
     tenant: &TenantId,
     namespace: Option<&str>,
+    params: &Params,
 ) -> Result<Option<Response>, ApiError> {
-    let groups = alerting.stored_groups(tenant).await?;
+    let groups = alerting.stored_groups(tenant, source_of_yaml(params)).await?;
     let mut namespaces: BTreeMap<&str, Vec<&Group>> = BTreeMap::new();
     for (stored, group) in &groups {
         if namespace.is_none_or(|wanted| wanted == stored.name.namespace) {
@@ -152,8 +154,9 @@ async fn listed(
 pub(super) async fn all_as_mimir(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
+    params: Params,
 ) -> Result<Response, ApiError> {
-    let listed = listed(&alerting, &tenant.id, None).await?;
+    let listed = listed(&alerting, &tenant.id, None, &params).await?;
     Ok(listed.unwrap_or_else(|| yaml("{}\n".into())))
 }
 
@@ -161,8 +164,9 @@ pub(super) async fn all_as_mimir(
 pub(super) async fn all_as_cortex(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
+    params: Params,
 ) -> Result<Response, ApiError> {
-    Ok(listed(&alerting, &tenant.id, None).await?.unwrap_or_else(no_groups))
+    Ok(listed(&alerting, &tenant.id, None, &params).await?.unwrap_or_else(no_groups))
 }
 
 fn no_groups() -> Response {
@@ -192,8 +196,9 @@ struct OfGroup {
 pub(super) fn namespace() -> MethodRouter<Arc<Alerting>> {
     let show = async |State(alerting): State<Arc<Alerting>>,
                       Tenant(tenant): Tenant,
-                      Path(InNamespace { namespace }): Path<InNamespace>| {
-        let listed = listed(&alerting, &tenant.id, Some(&namespace)).await?;
+                      Path(InNamespace { namespace }): Path<InNamespace>,
+                      params: Params| {
+        let listed = listed(&alerting, &tenant.id, Some(&namespace), &params).await?;
         Ok::<_, ApiError>(listed.unwrap_or_else(no_groups))
     };
     get(show).post(set_group).delete(delete_namespace)
@@ -231,8 +236,9 @@ async fn show_group(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     Path(OfGroup { namespace, group: name }): Path<OfGroup>,
+    params: Params,
 ) -> Result<Response, ApiError> {
-    let groups = alerting.stored_groups(&tenant.id).await?;
+    let groups = alerting.stored_groups(&tenant.id, source_of_yaml(&params)).await?;
     let found =
         groups.iter().find(|(stored, group)| stored.name.namespace == namespace && group.name == name);
     let missing = || plain(StatusCode::NOT_FOUND, "group does not exist");

@@ -13,6 +13,7 @@ use serde_json::json;
 
 use crate::access::tenant::Tenant;
 use crate::alerting::query::query;
+use crate::alerting::questions::Source;
 use crate::alerting::{Alerting, INTERVAL_MS};
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
@@ -34,7 +35,7 @@ pub(super) async fn why(
     let (namespace, group_name, name) = (required("namespace")?, required("group")?, required("rule")?);
     let end = params.time("end")?.unwrap_or(alerting.time());
     let start = params.time("start")?.unwrap_or(TimestampMs(end.0 - SHOWN_MS));
-    let groups = alerting.stored_groups(&tenant.id).await?;
+    let groups = alerting.stored_groups(&tenant.id, Source::Owner).await?;
     let mut found = groups
         .into_iter()
         .filter(|(stored, group)| stored.name.namespace == namespace && group.name == group_name);
