@@ -97,7 +97,7 @@ overload: build test-deps ## what clients without manners cost a node, into docs
 	cargo build --locked --release --package saturn-chaos-tests --bin overload
 	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/overload docs/reliability.md
 
-# A control group with a memory limit, and a core for the node alone: as root, 13 minutes.
+# A control group with a memory limit, and a core for the node alone: as root, 14 minutes.
 .PHONY: excess
 excess: build test-deps ## what becomes of ten times the load, and of other tenants, into docs/reliability.md, as root
 	cargo build --locked --release --package saturn-chaos-tests --bin excess

@@ -25,8 +25,10 @@ const STORED_MIN: f64 = 0.8;
 /// shared in pieces of some milliseconds.
 const QUIET_PART: f64 = 0.05;
 const QUIET_WAITS_LONGER_MAX: f64 = 0.010;
-/// So many seconds in a row are as they were before, and the excess is over. Later ones are slow for another reason.
-const SECONDS_AS_BEFORE: usize = 3;
+/// A second is calm if half of its requests take no longer: in a full line they wait for 100 ms.
+const CALM: Duration = Duration::from_millis(25);
+/// So many calm seconds in a row, and the excess is over.
+const CALM_SECONDS: usize = 3;
 
 const LOAD: Load = Load::Hosts("load", FEW_HOSTS);
 const QUIET: Load = Load::Hosts("quiet", FEW_HOSTS);
@@ -73,17 +75,15 @@ async fn writes(file: &Path) -> Result<()> {
     }
     let peak = median(&peaks);
 
+    // A flush takes a quarter of the core, so this is too much at times, and no measure of what is normal.
+    let high = host.offer(LOAD, Senders::Wait, 0.7 * peak, NORMAL).await?;
     // Without a break, and with the same load before and after it.
-    let before = host.offer(LOAD, Senders::Wait, 0.7 * peak, NORMAL).await?;
+    let before = host.offer(LOAD, Senders::Wait, 0.5 * peak, NORMAL).await?;
     let excess = host.offer(LOAD, Senders::GoOn, 10.0 * peak, EXCESS).await?;
-    let after = host.offer(LOAD, Senders::Wait, 0.7 * peak, NORMAL).await?;
+    let after = host.offer(LOAD, Senders::Wait, 0.5 * peak, NORMAL).await?;
     host.finish().await?;
-    let slowest = before.medians().into_values().max().unwrap_or_default();
-    let halves: Vec<Duration> = after.medians().into_values().collect();
-    let recovered =
-        halves.windows(SECONDS_AS_BEFORE).position(|some| some.iter().all(|half| *half <= 2 * slowest));
-    let recovered = recovered.unwrap_or(halves.len());
-    let was_busy = before.refusals() > 0;
+    let was_calm = calm_after(&before).is_some();
+    let recovered = calm_after(&after).unwrap_or(NORMAL.as_secs() as usize);
 
     let stored = median_of(&waiting, |phase| phase.accepted) / peak;
     let stored_of_hasty = median_of(&hasty, |phase| phase.accepted) / peak;
@@ -93,17 +93,20 @@ async fn writes(file: &Path) -> Result<()> {
         line("a quiet tenant alone, 0.05 of the peak", &alone),
         line("the same beside the first load above", &beside_waiting),
         line("the same beside the second", &beside_hasty),
-        line("0.7 of the peak", &[before]),
+        line("0.7 of the peak", &[high]),
+        line("half of the peak", &[before]),
         line("then 2 minutes of the second load above", &[excess]),
-        line("then 0.7 of the peak again", &[after]),
+        line("then half of the peak again", &[after]),
     ];
     let table = format!(
         "One node with a core, killed if it takes more than {MEMORY_MIB} MiB of memory. Its peak is {peak:.0} samples per \
          second, in requests of {SAMPLES}. Offered ten times as much, it stores {:.0} % of its peak if senders wait as they are \
-         told, and {:.0} % if they go on at once. After two minutes, requests were as fast as before within {recovered} s.\n\n\
-         {HEAD}\n{}\n",
+         told, and {:.0} % if they go on at once. After two minutes, half of the requests took under {} ms again \
+         within {} s.\n\n{HEAD}\n{}\n",
         100.0 * stored,
         100.0 * stored_of_hasty,
+        CALM.as_millis(),
+        recovered + 1,
         lines.join("\n")
     );
     println!("{table}");
@@ -120,12 +123,15 @@ async fn writes(file: &Path) -> Result<()> {
         "the quiet tenant waits {:.0} ms longer beside a noisy one",
         1000.0 * waited
     );
-    ensure!(
-        !was_busy,
-        "0.7 of the peak was too much before the excess: the machine has become slower, run this again"
-    );
-    ensure!(recovered <= 10, "requests are slow {recovered} s after the excess");
+    ensure!(was_calm, "half of the peak was too much even before the excess: run this on an idle machine");
+    ensure!(recovered < 10, "requests are slow {recovered} s after the excess");
     Ok(())
+}
+
+/// After how many seconds of a phase the node was calm.
+fn calm_after(phase: &Phase) -> Option<usize> {
+    let halves: Vec<Duration> = phase.medians().into_values().collect();
+    halves.windows(CALM_SECONDS).position(|some| some.iter().all(|half| *half <= CALM))
 }
 
 /// A million series, and many new ones each second.

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -136,6 +136,8 @@ pub struct Phase {
     pub lost: usize,
     /// Most memory of the node.
     pub resident_bytes: u64,
+    /// What the node said if a tenant was over a rate.
+    limit: Option<String>,
 }
 
 impl Phase {
@@ -210,6 +212,8 @@ impl Host {
         pin(std::process::id(), 0)?;
         let mut cluster = Cluster::start_with(options).await?;
         cluster.tolerate(Tolerance::Warnings);
+        // A node is faster than a tenant may write by default.
+        cluster.saturnctl(0, &["tenant", "set", "--all", "write_rate_max=unlimited"])?;
         let pid = cluster.pid(0)?;
         slow_down(pid, core_percent)?;
         pin(std::process::id(), 1)?;
@@ -292,6 +296,7 @@ impl Host {
                     }
                     let mut phase = phase.lock();
                     match reply {
+                        Ok(reply) if reply.status == 429 => phase.limit = Some(reply.text),
                         Ok(_) if is_stored => phase.accepted_times.push((at, took)),
                         Ok(_) => phase.refused_times.push(took),
                         Err(_) => phase.lost += 1,
@@ -304,6 +309,9 @@ impl Host {
         let seconds = begun.elapsed().as_secs_f64();
         requests.join_all().await;
         let mut phase = std::mem::take(&mut *phase.lock());
+        if let Some(limit) = &phase.limit {
+            bail!("this measures a limit and not the node: {limit}");
+        }
         phase.sent = (sent * SAMPLES) as f64 / seconds;
         phase.accepted = (phase.accepted_times.len() * SAMPLES) as f64 / seconds;
         phase.resident_bytes = peak_bytes(self.pid)?;
