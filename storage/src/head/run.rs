@@ -55,7 +55,7 @@ impl Run {
     pub(crate) fn touches(&self, start: i64, end: i64) -> bool {
         // Most ask for the newest samples. The others are elsewhere in memory.
         touches(&self.hot, start, end)
-            || self.sealed().iter().any(|chunk| touches(chunk, start, end))
+            || !self.sealed_within(start, end).is_empty()
             || !self.late_within(start, end).is_empty()
     }
 
@@ -68,8 +68,8 @@ impl Run {
     pub(crate) fn read(&self, start: i64, end: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
         let from = timestamps.len();
         let reaches_back = self.hot.bounds().is_none_or(|(first, _)| start < first);
-        let sealed = if reaches_back { self.sealed() } else { &[] };
-        for chunk in sealed.iter().chain([&self.hot]).filter(|chunk| touches(chunk, start, end)) {
+        let sealed = if reaches_back { self.sealed_within(start, end) } else { &[] };
+        for chunk in sealed.iter().chain(touches(&self.hot, start, end).then_some(&self.hot)) {
             chunk.decode_into(timestamps, values);
         }
         // Only the first and the last of these chunks can reach beyond the range.
@@ -92,6 +92,14 @@ impl Run {
 
     fn sealed(&self) -> &[HotRun] {
         self.more.as_ref().map_or(&[], |more| &more.sealed)
+    }
+
+    /// The sealed chunks that touch a range. After a backfill there are thousands, and a flush asks for each window.
+    fn sealed_within(&self, start: i64, end: i64) -> &[HotRun] {
+        let sealed = self.sealed();
+        let from = sealed.partition_point(|chunk| chunk.bounds().is_some_and(|(_, last)| last < start));
+        let to = sealed.partition_point(|chunk| chunk.bounds().is_some_and(|(first, _)| first <= end));
+        &sealed[from..to.max(from)]
     }
 
     fn late(&self) -> &[(i64, f64)] {
@@ -322,6 +330,19 @@ mod tests {
         assert_eq!(times(11, 19), [0_i64; 0]);
         assert_eq!(times(30, 10), [0_i64; 0]);
         assert!(!run.touches(0, 9) && !run.touches(31, 40) && run.touches(30, 30));
+    }
+
+    #[test]
+    fn a_range_of_a_long_run_has_only_its_own_chunks() {
+        let times: Vec<i64> = (0..100_000).map(|i| i * 15_000).collect();
+        let mut run = Run::default();
+        run.append(&times, &vec![1.0; times.len()]);
+        assert!(run.sealed().len() > 100);
+        for pair in run.sealed().windows(2) {
+            let [(first, last), (next, _)] = [0, 1].map(|at| pair[at].bounds().expect("it has samples"));
+            let count = |start, end| run.sealed_within(start, end).len();
+            assert_eq!([count(first, last), count(last, next), count(last + 1, next - 1)], [1, 2, 0]);
+        }
     }
 
     #[test]
