@@ -29,7 +29,7 @@ const POD_LIFE_MS: i64 = 2 * 3_600_000;
 const SERIES_PER_POD: u64 = 100;
 
 /// Pods in one request.
-const PODS_PER_REQUEST: u64 = 20;
+const PODS_PER_REQUEST: usize = 20;
 
 /// Rounds that are sent as fast as they are taken, to find the peak.
 const PEAK_ROUNDS: usize = 40;
@@ -89,29 +89,6 @@ impl Model {
         }
     }
 
-    /// The requests of one round.
-    fn round(&self, time_ms: i64) -> Vec<Vec<u8>> {
-        let places: Vec<u64> = (0..self.pods).collect();
-        let requests = places.chunks(PODS_PER_REQUEST as usize);
-        requests.map(|places| compress(&self.request(places, time_ms))).collect()
-    }
-
-    fn request(&self, places: &[u64], time_ms: i64) -> Vec<u8> {
-        let mut request = Vec::new();
-        for place in places {
-            let pod = self.pod(*place, time_ms);
-            for series in 0..SERIES_PER_POD {
-                let labels = labels(pod, series).map(|(name, value)| (name.to_owned(), value));
-                put_series(
-                    &mut request,
-                    &encode_labels(&labels),
-                    &[(time_ms, Self::value(pod, series, time_ms))],
-                );
-            }
-        }
-        request
-    }
-
     /// The samples of a series in the window that ends at a time, whose start is not in it.
     fn samples(&self, pod: Pod, series: u64, end_ms: i64) -> Vec<(i64, f64)> {
         let first = (end_ms - CHECKED_MS).div_euclid(INTERVAL_MS) + 1;
@@ -119,6 +96,44 @@ impl Model {
         let lives = times.filter(|time| *time >= self.first_ms && self.pod(pod.place, *time) == pod);
         lives.map(|time| (time, Self::value(pod, series, time))).collect()
     }
+}
+
+/// Writes the requests. It keeps the labels of the pods that live, as to encode them takes longer than a node needs to store a sample.
+struct Writer {
+    model: Model,
+    /// By place: its pod, and the encoded labels of each series.
+    pods: Vec<(Pod, Vec<Vec<u8>>)>,
+}
+
+impl Writer {
+    fn new(model: Model) -> Self {
+        let pods = (0..model.pods).map(|place| model.pod(place, model.first_ms));
+        Self { model, pods: pods.map(|pod| (pod, encoded_labels(pod))).collect() }
+    }
+
+    /// The requests of one round.
+    fn round(&mut self, time_ms: i64) -> Vec<Vec<u8>> {
+        let (mut requests, mut request) = (Vec::new(), Vec::new());
+        for pods in self.pods.chunks_mut(PODS_PER_REQUEST) {
+            request.clear();
+            for (pod, labels) in pods {
+                let living = self.model.pod(pod.place, time_ms);
+                if living != *pod {
+                    (*pod, *labels) = (living, encoded_labels(living));
+                }
+                for (series, labels) in (0..).zip(labels) {
+                    put_series(&mut request, labels, &[(time_ms, Model::value(living, series, time_ms))]);
+                }
+            }
+            requests.push(compress(&request));
+        }
+        requests
+    }
+}
+
+fn encoded_labels(pod: Pod) -> Vec<Vec<u8>> {
+    let owned = |series| labels(pod, series).map(|(name, value)| (name.to_owned(), value));
+    (0..SERIES_PER_POD).map(|series| encode_labels(&owned(series))).collect()
 }
 
 fn labels(pod: Pod, series: u64) -> [(&'static str, String); 6] {
@@ -163,11 +178,11 @@ async fn main() -> Result<()> {
     let pods = (options.series / SERIES_PER_POD).max(1);
     let first_ms = (now_ms() / INTERVAL_MS - BEHIND_MS / INTERVAL_MS) * INTERVAL_MS;
     let model = Model { pods, first_ms };
-    let mut time_ms = first_ms;
+    let (mut writer, mut time_ms) = (Writer::new(model), first_ms);
 
     let mut requests = Vec::new();
     for _ in 0..PEAK_ROUNDS {
-        requests.push(model.round(time_ms));
+        requests.push(writer.round(time_ms));
         time_ms += INTERVAL_MS;
     }
     let started = Instant::now();
@@ -188,7 +203,7 @@ async fn main() -> Result<()> {
     let mut next_round = Duration::ZERO;
     while started.elapsed() < length {
         ensure!(time_ms < now_ms(), "the data's clock has reached the wall's: run shorter");
-        send_round(&endpoint, model.round(time_ms)).await?;
+        send_round(&endpoint, writer.round(time_ms)).await?;
         progress.acked_ms.store(time_ms, Ordering::Relaxed);
         progress.samples.fetch_add(pods * SERIES_PER_POD, Ordering::Relaxed);
         time_ms += INTERVAL_MS;
