@@ -69,7 +69,8 @@ async fn send_some(
             tries += 1;
             match reply.status {
                 200..=299 => break,
-                429 | 503 if tries < TRIES_MAX => {
+                // Not 429: then a limit would be measured.
+                503 if tries < TRIES_MAX => {
                     retries += 1;
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }

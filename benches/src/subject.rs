@@ -35,6 +35,8 @@ impl Subject {
         let mut cluster = Cluster::start_with(options).await?;
         // Under full load a node may complain about its disk.
         cluster.tolerate(Tolerance::Warnings);
+        // A node is faster than a tenant may write by default.
+        cluster.saturnctl(0, &["tenant", "set", "--all", "write_rate_max=unlimited"])?;
         Ok(Self::Saturn(cluster))
     }
 
