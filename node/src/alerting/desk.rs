@@ -4,6 +4,7 @@
 //! sent, and an answer before the client gets it.
 
 mod dashboards;
+mod replica;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;

@@ -14,10 +14,7 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::Alerting;
-use super::desk::Desk;
-use super::ledger::Ledger;
 use super::stored::{Dashboard, Event, GroupName, StoredGroup, What, desk_shard, key, read};
-use crate::api::answer::Warnings;
 use crate::api::error::ApiError;
 use crate::archiving::{Archiving, Order, Release};
 use crate::ingest::delays::{self, Counts};
@@ -283,24 +280,6 @@ impl Alerting {
     pub(super) async fn ask_desk(&self, tenant: &TenantId, request: Request) -> Result<Reply, ApiError> {
         let shard = desk_shard(tenant, self.shards(tenant)?);
         self.ask_owner(shard, &Ask::Desk { tenant: tenant.clone(), request }).await
-    }
-
-    /// The same for a request that changes nothing. A warning says if a replica has answered.
-    pub(super) async fn read_desk(
-        self: &Arc<Self>,
-        tenant: &TenantId,
-        request: Request,
-        source: Source,
-    ) -> Result<(Reply, Warnings), ApiError> {
-        let (cluster, shard) = (self.now.cluster()?, desk_shard(tenant, self.shards(tenant)?));
-        let Some(lead) = cluster.stand_in(shard).filter(|_| source == Source::OwnerOrReplica) else {
-            return Ok((self.ask_desk(tenant, request).await?, Warnings::default()));
-        };
-        let ledger = Arc::new(Ledger::new(Arc::clone(self), cluster.clone(), lead));
-        let desk = Desk::open(ledger, tenant.clone()).map_err(ApiError::unavailable)?;
-        let reply = desk.answer(request).await.map_err(ApiError::unavailable)?;
-        let warning = format!("shard {shard} has no quorum: the answer may lack the last changes");
-        Ok((reply, Warnings { missing: vec![warning], ..Warnings::default() }))
     }
 
     /// Gives groups to those who evaluate them. All are in one shard.
