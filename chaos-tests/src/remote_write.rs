@@ -118,7 +118,7 @@ pub fn encode2(symbols: &[&str], series: &[Series2]) -> Vec<u8> {
 }
 
 /// A native histogram with positive buckets, of whole numbers or of doubles.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct NativeHistogram {
     /// Milliseconds.
     pub timestamp_ms: i64,

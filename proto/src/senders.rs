@@ -8,6 +8,7 @@ mod datadog;
 mod encoding;
 mod graphite;
 mod influx;
+pub mod isolation;
 mod json;
 mod message;
 mod otlp;
@@ -48,8 +49,8 @@ pub enum Format {
         /// The database or bucket that the sender names.
         database: String,
     },
-    /// Prometheus's text, with labels that replace its own.
-    Text(Syntax, Vec<(String, String)>),
+    /// Prometheus's text.
+    Text(Syntax),
     /// The same for a Pushgateway, with the labels of its group.
     Push(Syntax, Vec<(String, String)>),
     /// Graphite's plaintext.
@@ -82,7 +83,7 @@ impl Format {
             Self::Influx { precision_ns, database } => {
                 influx::decode(body, (*precision_ns, database), points)
             }
-            Self::Text(syntax, labels) => text::decode(body, (*syntax, labels), points),
+            Self::Text(syntax) => text::decode(body, (*syntax, &[]), points),
             Self::Push(syntax, group) => text::decode_push(body, (*syntax, group), points),
             Self::Graphite => graphite::decode(body, points),
             Self::Collectd => collectd::decode(body, points),
@@ -119,7 +120,7 @@ pub fn fuzz(body: &[u8]) {
         Format::Otlp,
         Format::OtlpJson,
         Format::Influx { precision_ns: None, database: String::new() },
-        Format::Text(Syntax::OpenMetrics, Vec::new()),
+        Format::Text(Syntax::OpenMetrics),
         Format::Push(Syntax::Classic, Vec::new()),
         Format::Push(Syntax::Protobuf, Vec::new()),
         Format::Graphite,

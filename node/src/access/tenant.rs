@@ -1,6 +1,6 @@
 //! Finds the tenant of a request.
 //!
-//! The tenant can be in the header `X-Scope-OrgID`, in the user name of basic authentication, and in the path
+//! The tenant can be in the headers `X-Scope-OrgID` and `THANOS-TENANT`, in the user name of basic authentication, and in the path
 //! `/t/<tenant>/`; if there are several, they must agree. The caller's credential must cover it. Without any, it is the
 //! only tenant of the credential, or the cluster's default tenant. Queries can name several tenants: `a|b`.
 
@@ -11,6 +11,7 @@ use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use saturn_model::TenantId;
+use saturn_proto::senders::isolation::TENANT_HEADERS;
 use saturn_query_frontend::Asker;
 use saturn_ring::Grant;
 
@@ -18,7 +19,8 @@ use super::caller::Caller;
 use crate::api::error::ApiError;
 use crate::life::Now;
 
-const TENANT_HEADER: &str = "x-scope-orgid";
+/// VictoriaMetrics's tenants are pairs of numbers, which do not correspond to names.
+const NUMBERED_TENANT_HEADERS: [&str; 2] = ["AccountID", "ProjectID"];
 /// Between the names of several tenants.
 const SEPARATOR: char = '|';
 
@@ -113,12 +115,20 @@ pub(super) async fn named(
     let path = RawPathParams::from_request_parts(parts, &()).await.ok();
     let from_path =
         path.as_ref().and_then(|p| p.iter().find(|(name, _)| *name == "tenant")).map(|(_, value)| value);
+    let [mimir, thanos] = TENANT_HEADERS.map(|name| from_header(&parts.headers, name));
     let sources = [
-        ("the header X-Scope-OrgID", from_header(&parts.headers)?),
+        ("the header X-Scope-OrgID", mimir?),
+        ("the header THANOS-TENANT", thanos?),
         ("the user of basic authentication", from_user),
         ("the path", from_path.map(str::to_owned)),
     ];
     let Some(text) = the_one_named(&sources)? else {
+        let numbered = NUMBERED_TENANT_HEADERS.into_iter().find(|name| parts.headers.contains_key(*name));
+        if let Some(name) = numbered.filter(|_| grant.tenants.is_none()) {
+            return Err(ApiError::bad_data(format!(
+                "the header {name} is not supported: name the tenant in the header X-Scope-OrgID"
+            )));
+        }
         return match &grant.tenants {
             Some(tenants) if tenants.len() != 1 => Err(ApiError::bad_data(
                 "your credential is for several tenants: name one in the header X-Scope-OrgID",
@@ -170,13 +180,13 @@ fn the_one_named<'a>(sources: &'a [(&str, Option<String>)]) -> Result<Option<&'a
     }
 }
 
-fn from_header(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
-    let mut values = headers.get_all(TENANT_HEADER).iter();
+fn from_header(headers: &HeaderMap, name: &str) -> Result<Option<String>, ApiError> {
+    let mut values = headers.get_all(name).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
-        return Err(ApiError::bad_data("more than one X-Scope-OrgID header"));
+        return Err(ApiError::bad_data(format!("more than one {name} header")));
     }
-    let text = value.to_str().map_err(|_| ApiError::bad_data("X-Scope-OrgID is not plain text"))?;
+    let text = value.to_str().map_err(|_| ApiError::bad_data(format!("{name} is not plain text")))?;
     Ok(Some(text.to_owned()))
 }
 
@@ -210,7 +220,7 @@ mod tests {
             let grant = Grant { scopes: Scope::ALL.into(), tenants: granted.map(names) };
             let mut request = Request::new(());
             if let Some(header) = header {
-                request.headers_mut().insert(TENANT_HEADER, header.parse().expect("text"));
+                request.headers_mut().insert("x-scope-orgid", header.parse().expect("text"));
             }
             let mut parts = request.into_parts().0;
             named(&mut parts, &grant, None).await.map_err(|error| error.into_plain().0)

@@ -289,7 +289,7 @@ mod tests {
             (&[("__name__", "good")], &ok),
             (&[("__name__", "a"), ("b", "1"), ("b", "2")], &ok),
             (&[("__name__", "a"), ("", "1")], &ok),
-            (&[("b", "1"), ("__name__", "unsorted")], &ok),
+            (&[("c", "1"), ("__name__", "unsorted"), ("c", "2")], &ok),
             (&[("b", "nameless")], &ok),
             (&[("__name__", "late")], &late),
         ]);
@@ -300,7 +300,7 @@ mod tests {
         for want in [
             "duplicate label name \"b\"",
             "empty name",
-            "not sorted",
+            "duplicate label name \"c\"",
             "{b=\"nameless\"}: no metric name",
             "{__name__=\"late\"}: timestamp 1700003600000 is out of range",
         ] {
@@ -344,6 +344,18 @@ mod tests {
         assert_eq!(ids, [(0, Some("a")), (1, Some("c"))]);
         assert_eq!(batch.metadata, [described("alone", "h")]);
         assert!(batch.is_consistent());
+    }
+
+    #[test]
+    fn labels_in_any_order_are_one_series() {
+        let ok = [sample(NOW, 1.0)];
+        let sorted = [("__name__", "m"), ("cpu", "0"), ("job", "node"), ("mode", "idle")];
+        let unsorted = [("__name__", "m"), ("mode", "idle"), ("job", "node"), ("cpu", "0")];
+        let split = split(&[(&sorted, &ok), (&unsorted, &ok)]);
+        assert_eq!((split.written.samples, split.shards.len()), (2, 1));
+        let fingerprints = &split.shards[0].batch.fingerprints;
+        assert_eq!(fingerprints[0], fingerprints[1]);
+        assert_eq!(split.labels.labels(0), split.labels.labels(1));
     }
 
     #[test]

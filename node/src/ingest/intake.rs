@@ -37,7 +37,7 @@ pub(crate) trait Series {
     /// Bytes that are equal only if all labels are, if there are such.
     fn label_bytes(&self) -> Option<&[u8]>;
 
-    /// Collects the labels as they are written.
+    /// Collects the labels, sorted by name.
     fn labels_into<'a>(&'a self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<(), WireError>;
 
     /// Calls `visit` with each sample; reports what else the series carries.
@@ -398,9 +398,6 @@ impl<'a> Intake<'a> {
             if i > 0 && labels[i - 1].0 == *name {
                 return Err(format!("duplicate label name {name:?}"));
             }
-            if i > 0 && labels[i - 1].0 > *name {
-                return Err(format!("labels are not sorted: {name:?} comes after {:?}", labels[i - 1].0));
-            }
             if name.len() > limits.label_name_bytes_max {
                 let max = limits.label_name_bytes_max;
                 return Err(format!(
@@ -441,7 +438,7 @@ pub(crate) fn allowed_times(limits: &Limits, latest_ms: i64) -> RangeInclusive<i
     latest_ms.saturating_sub(past_ms).max(0)..=latest_ms.saturating_add(future_ms)
 }
 
-/// The series as its sender wrote it, valid or not, shortened.
+/// The labels of a series, valid or not, shortened.
 fn name_series(labels: &[(&str, &str)]) -> String {
     let pairs: Vec<String> =
         labels.iter().take(20).map(|(name, value)| format!("{name}={value:?}")).collect();

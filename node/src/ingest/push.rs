@@ -15,6 +15,7 @@ use bytes::Bytes;
 use saturn_model::TakenMemory;
 use saturn_proto::fleet::LANE_HEADER;
 use saturn_proto::rounds::read_rows;
+use saturn_proto::senders::isolation::ExtraLabels;
 use saturn_proto::senders::{Encoding, Format};
 use saturn_query_frontend::{Place, Standing};
 use tokio::sync::oneshot;
@@ -96,6 +97,8 @@ impl Push {
         let Self { ingest, mut parts, body, encoding, framing } = self;
         let Tenant(tenant) = Tenant::from_request_parts(&mut parts, &()).await?;
         let caller = Caller::from_request_parts(&mut parts, &()).await?;
+        let extra =
+            ExtraLabels::from_query(parts.uri.query().unwrap_or_default()).map_err(Refused::invalid)?;
         let unknown = || {
             Refused::unsupported(format!(
                 "content encoding {encoding:?} is not supported: expected gzip, zstd, deflate or snappy"
@@ -127,7 +130,7 @@ impl Push {
             };
             // Whatever was begun comes first: a write takes long until it is in the log, and its sender waits.
             tokio::task::yield_now().await;
-            let written = at_place(place, decode_and_write(&store, format, message, memory)).await?;
+            let written = at_place(place, decode_and_write(&store, format, &extra, message, memory)).await?;
             store.charge(&bill, &written);
             Ok(written)
         };
@@ -153,6 +156,7 @@ pub(super) async fn at_place<T>(place: Place, work: impl Future<Output = T>) -> 
 async fn decode_and_write(
     store: &Store,
     format: Format,
+    extra: &ExtraLabels,
     (body, encoding): (Bytes, Encoding),
     memory: TakenMemory,
 ) -> Result<Written, Refused> {
@@ -161,7 +165,7 @@ async fn decode_and_write(
     drop(body);
     // The batches take about half as much again.
     memory.grow(request.len() / 2).map_err(Refused::unavailable)?;
-    if let Some(protocol) = Protocol::of(&format, &store.settings, &request) {
+    if let Some(protocol) = Protocol::of(&format, &store.settings, &request).filter(|_| extra.is_empty()) {
         return store
             .write(request.len(), |intake| in_place::decode(protocol, request, intake, memory))
             .await;
@@ -182,6 +186,7 @@ async fn decode_and_write(
         format.decode(&request, &mut points)?;
     }
     drop(request);
+    points.set_labels(extra)?;
     points::write(store, &Arc::new(points), Sender::Only).await
 }
 

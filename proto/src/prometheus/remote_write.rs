@@ -95,7 +95,8 @@ impl<'a> TimeSeries<'a> {
         }
     }
 
-    /// Collects the labels as they are written, into a buffer that the caller reuses.
+    /// Collects the labels, sorted by name, into a buffer that the caller reuses. The specification asks senders to
+    /// sort them, but vmagent does not, and Prometheus accepts any order.
     pub fn labels_into(&self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<(), WireError> {
         labels.clear();
         let mut fields = Fields::new(self.bytes, self.offset);
@@ -109,6 +110,7 @@ impl<'a> TimeSeries<'a> {
                 labels.push(walk_label(bytes, fields.offset_of(bytes))?);
             }
         }
+        labels.sort_by_key(|(name, _)| *name);
         Ok(())
     }
 
@@ -252,7 +254,7 @@ pub(crate) fn walk_sample(bytes: &[u8], offset: usize) -> Result<Sample, WireErr
     Ok(Sample { timestamp: TimestampMs(timestamp), value })
 }
 
-/// Appends one time series to the encoding of a `WriteRequest`. Labels must be sorted by name.
+/// Appends one time series to the encoding of a `WriteRequest`. Labels are written in the given order.
 pub fn put_time_series<'l>(
     request: &mut Vec<u8>,
     labels: impl IntoIterator<Item = (&'l str, &'l str)>,
@@ -363,7 +365,11 @@ mod tests {
     }
 
     fn plain_of(request: &PbRequest) -> Plain {
-        let labels = |s: &PbSeries| s.labels.iter().map(|l| (l.name.clone(), l.value.clone())).collect();
+        let labels = |s: &PbSeries| {
+            let mut labels: Vec<_> = s.labels.iter().map(|l| (l.name.clone(), l.value.clone())).collect();
+            labels.sort_by(|a, b| a.0.cmp(&b.0));
+            labels
+        };
         let samples = |s: &PbSeries| s.samples.iter().map(|s| (s.timestamp, s.value.to_bits())).collect();
         request.timeseries.iter().map(|s| (labels(s), samples(s))).collect()
     }

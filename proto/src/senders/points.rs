@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use saturn_model::{Exemplar, Histogram, MetricMetadata, MetricType, OutOfMemory, TakenMemory, is_stale_nan};
 
+use super::isolation::ExtraLabels;
 use super::settings::Settings;
 use super::tags::Tags;
 use crate::WireError;
@@ -185,6 +186,25 @@ impl Points {
         self.charge(labels.len() + size(&point))?;
         self.labels.push_str(labels);
         self.points.push((self.labels.len() - labels.len()..self.labels.len(), point));
+        Ok(())
+    }
+
+    /// Sets labels on all points.
+    ///
+    /// # Errors
+    /// If there is no room. The points must then be discarded.
+    pub fn set_labels(&mut self, extra: &ExtraLabels) -> Result<(), DecodeError> {
+        if extra.is_empty() {
+            return Ok(());
+        }
+        let own = std::mem::take(&mut self.labels);
+        self.memory.grow(own.len())?;
+        for at in 0..self.points.len() {
+            let (before, start) = (self.points[at].0.clone(), self.labels.len());
+            extra.encode_with(&own[before.clone()], &mut self.labels);
+            self.points[at].0 = start..self.labels.len();
+            self.charge((self.labels.len() - start).saturating_sub(before.len()))?;
+        }
         Ok(())
     }
 

@@ -15,6 +15,7 @@ use crate::prometheus::remote_write2::{Symbols, TimeSeries2};
 /// A series of either version.
 struct Series<'a> {
     message: Item<'a>,
+    /// Sorted by name.
     labels: &'a [(&'a str, &'a str)],
     exemplars: Vec<Exemplar>,
     /// The number of the field that has histograms.
@@ -84,10 +85,11 @@ pub(super) fn decode_2(body: &[u8], points: &mut Points) -> Result<(), DecodeErr
 
 impl Series<'_> {
     fn store(self, tags: &mut Tags, points: &mut Points) -> Result<(), Skip> {
-        if !self.labels.is_sorted_by(|a, b| a.0 < b.0)
-            || self.labels.first().is_some_and(|(name, _)| name.is_empty())
-        {
-            return Err("its label names are not sorted, or one is empty or comes twice".into());
+        if let Some(("", value)) = self.labels.first() {
+            return Err(Skip::Refused(format!("label with an empty name (value {value:?})")));
+        }
+        if let Some(pair) = self.labels.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+            return Err(Skip::Refused(format!("duplicate label name {:?}", pair[0].0)));
         }
         tags.truncate(0);
         self.labels.iter().for_each(|(name, value)| tags.push(Rank::Own, name, value));
@@ -135,4 +137,30 @@ fn name(labels: &[(&str, &str)]) -> String {
     let pairs: Vec<_> =
         labels.iter().take(20).map(|(name, value)| format!("{name:.50}=\"{value:.50}\"")).collect();
     format!("{{{}}}", pairs.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_model::{Labels, Memory, Sample, TimestampMs};
+
+    use super::*;
+    use crate::prometheus::remote_write::put_time_series;
+
+    /// The agent's gateway, Kafka and HA pairs use this decoder.
+    #[test]
+    fn labels_may_come_in_any_order_but_not_twice() {
+        let sorted = [("__name__", "m"), ("cpu", "0"), ("job", "node"), ("mode", "idle")];
+        let unsorted = [("__name__", "m"), ("mode", "idle"), ("job", "node"), ("cpu", "0")];
+        let duplicate = [("__name__", "m"), ("mode", "idle"), ("job", "node"), ("mode", "user")];
+        let mut body = Vec::new();
+        for labels in [sorted, unsorted, duplicate] {
+            put_time_series(&mut body, labels, &[Sample { timestamp: TimestampMs(1), value: 1.0 }]);
+        }
+        let mut points = Points::new(Arc::default(), 1, (1 << 20, Memory::unlimited().take_nothing()));
+        decode(&body, &mut points).expect("well-formed");
+        let expected = Labels::from_pairs(sorted).expect("valid");
+        assert_eq!(points.iter().map(|(labels, _)| labels).collect::<Vec<_>>(), [expected.as_encoded(); 2]);
+        assert_eq!(points.refusals.count, 1);
+        assert!(points.refusals.texts[0].ends_with("duplicate label name \"mode\""), "{:?}", points.refusals);
+    }
 }

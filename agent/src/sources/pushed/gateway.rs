@@ -16,6 +16,7 @@ use saturn_model::{Memory, TakenMemory};
 use saturn_proto::WireError;
 use saturn_proto::fleet::{HEARTBEAT_PATH, LANE_HEADER};
 use saturn_proto::rounds::series_of;
+use saturn_proto::senders::isolation::{self, ExtraLabels, IsolationError, TENANT_HEADERS};
 use saturn_proto::senders::{
     DecodeError, Encoding, Exported, Format, GRPC_EXPORT_PATH, Kind, Points, Value, unframe,
 };
@@ -37,6 +38,10 @@ struct Refused(StatusCode, String);
 
 fn unavailable(text: impl Display) -> Refused {
     Refused(StatusCode::SERVICE_UNAVAILABLE, format!("{text:#}"))
+}
+
+fn invalid(error: IsolationError) -> Refused {
+    Refused(StatusCode::BAD_REQUEST, error.to_string())
 }
 
 impl<E: Into<DecodeError>> From<E> for Refused {
@@ -141,14 +146,15 @@ impl Gateway {
                 "missing or wrong bearer token: send the one in agent.gateway.bearer_token_file".into(),
             ));
         }
-        let tenant = header(headers, "x-scope-orgid");
-        if !tenant.is_empty() && self.pushed.outlet.config.agent.tenant.as_deref() != Some(tenant) {
+        let own = self.pushed.outlet.config.agent.tenant.as_deref();
+        let mut named = TENANT_HEADERS.into_iter().map(|name| header(headers, name));
+        if let Some(tenant) = named.find(|tenant| !tenant.is_empty() && own != Some(tenant)) {
             return Err(Refused(
                 StatusCode::FORBIDDEN,
                 format!("the gateway sends only as its own agent.tenant, which is not {tenant:?}"),
             ));
         }
-        Ok(())
+        isolation::check_headers(|name| headers.contains_key(name)).map_err(invalid)
     }
 
     async fn answer(&self, request: Request) -> Result<Response, Refused> {
@@ -166,6 +172,8 @@ impl Gateway {
         };
         let content_type = header(&parts.headers, "content-type");
         let lane = if header(&parts.headers, LANE_HEADER) == "replay" { Lane::Replay } else { Lane::Live };
+        let extra = ExtraLabels::from_query(parts.uri.query().unwrap_or_default()).map_err(invalid)?;
+        let store = async |format, message| self.store(format, message, &extra, lane).await;
         Ok(match parts.uri.path() {
             "/api/v1/write" | "/api/v1/push" => {
                 let format = if content_type.contains("write.v2.") {
@@ -173,21 +181,18 @@ impl Gateway {
                 } else {
                     Format::RemoteWrite
                 };
-                written(&self.store(format, (body, encoding("content-encoding", "snappy")?), lane).await?)
+                written(&store(format, (body, encoding("content-encoding", "snappy")?)).await?)
             }
             "/v1/metrics" if content_type.starts_with("application/json") => {
-                let points =
-                    self.store(Format::OtlpJson, (body, encoding("content-encoding", "")?), lane).await?;
+                let points = store(Format::OtlpJson, (body, encoding("content-encoding", "")?)).await?;
                 response(StatusCode::OK, "application/json", exported(&points).to_json().to_string())
             }
             "/v1/metrics" => {
-                let points =
-                    self.store(Format::Otlp, (body, encoding("content-encoding", "")?), lane).await?;
+                let points = store(Format::Otlp, (body, encoding("content-encoding", "")?)).await?;
                 response(StatusCode::OK, "application/x-protobuf", exported(&points).encode_to_vec())
             }
             GRPC_EXPORT_PATH => {
-                let points =
-                    self.store(Format::Otlp, unframe(&body, encoding("grpc-encoding", "")?)?, lane).await?;
+                let points = store(Format::Otlp, unframe(&body, encoding("grpc-encoding", "")?)?).await?;
                 let mut trailers = HeaderMap::new();
                 trailers.insert("grpc-status", 0.into());
                 response(StatusCode::OK, "application/grpc", exported(&points).framed())
@@ -218,6 +223,7 @@ impl Gateway {
         &self,
         format: Format,
         (body, encoding): (Bytes, Encoding),
+        extra: &ExtraLabels,
         lane: Lane,
     ) -> Result<Points, Refused> {
         let outlet = &self.pushed.outlet;
@@ -238,6 +244,7 @@ impl Gateway {
         let mut points =
             Points::new(Arc::default(), clock::now_ms(), (BYTES_MAX, self.memory.take_nothing()));
         format.decode(&encoding.unpack(&body, BYTES_MAX, &self.memory.take_nothing())?, &mut points)?;
+        points.set_labels(extra)?;
         let (deltas, others): (Vec<_>, _) =
             series_of(&points).partition(|(_, point)| matches!(point.kind, Kind::Delta(_)));
         self.pushed.totals.borrow_mut().add_once(deltas, outlet);

@@ -72,6 +72,30 @@ async fn a_site_sends_through_two_gateways_while_the_cluster_and_then_one_of_the
 }
 
 #[tokio::test]
+async fn a_gateway_sorts_labels_and_ignores_no_isolation_parameter() -> Result<()> {
+    let (receiver, listen) = (Receiver::start().await?, free_address());
+    let mut config = receiver.config(json!([]));
+    config["agent"]["gateway"] = json!({"listen": listen});
+    let _agent = Agent::start(config)?;
+    let gateway = Endpoint::plain(&format!("http://{listen}"));
+    until("the gateway listens", async || gateway.get("/", &[]).await.map(drop)).await?;
+    let series = Series::new(&[("__name__", "pushed"), ("team", "theirs"), ("cpu", "0")], &[(now_ms(), 7.0)]);
+    for (query, header, status) in [
+        ("extra_filters[]={a='b'}", "x-other", 400),
+        ("", "thanos-tenant", 403),
+        ("", "x-prom-label-policy", 400),
+        ("extra_label=team=mine", "x-other", 204),
+    ] {
+        let request = gateway.request("POST", &format!("/api/v1/write?{query}"))?.header(header, "a");
+        let reply = gateway.send(request.body(compress(&encode(std::slice::from_ref(&series))))).await?;
+        ensure!(reply.status == status, "{query} {header}: {reply:?}");
+    }
+    receiver.ends_with("pushed{cpu=\"0\", team=\"mine\"}", 7.0).await?;
+    ensure!(receiver.of("pushed").len() == 1);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_gateway_counts_a_repeated_batch_of_deltas_once() -> Result<()> {
     let (receiver, listen, began_ms) = (Receiver::start().await?, free_address(), now_ms());
     let mut config = receiver.config(json!([]));

@@ -18,14 +18,7 @@ fn syntax(push: &Push) -> Syntax {
 }
 
 pub(super) async fn import(push: Push) -> Response {
-    let label = |pair: &String| match pair.split_once('=') {
-        Some((name, value)) if !name.is_empty() && name != "__name__" => {
-            Ok((name.to_owned(), value.to_owned()))
-        }
-        _ => Err(Refused::invalid(format!("invalid extra_label {pair:?}: expected NAME=VALUE"))),
-    };
-    let labels: Result<_, _> = push.parameters("extra_label").iter().map(label).collect();
-    let format = labels.map(|labels| Format::Text(syntax(&push), labels));
+    let format = Ok(Format::Text(syntax(&push)));
     plain_answer(push.store(format).await, StatusCode::NO_CONTENT)
 }
 

@@ -12,6 +12,7 @@ use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::consumer::{AutoOffsetReset, Consumer, ConsumerRecord};
 use saturn_cluster::tasks::until_true;
 use saturn_model::{Memory, TenantId};
+use saturn_proto::senders::isolation::TENANT_HEADERS;
 use saturn_proto::senders::{Encoding, Format, Points, Syntax};
 
 use super::{GATHERED_BYTES, Source, TRY_AGAIN, refuse};
@@ -130,7 +131,10 @@ impl Topic<'_> {
 }
 
 fn tenant_of(config: &TopicConfig, record: &ConsumerRecord) -> anyhow::Result<TenantId> {
-    let in_header = record.header_str("X-Scope-OrgID").or_else(|| record.header_str("x-scope-orgid"));
+    let header = |name: &str| record.header_str(name).or_else(|| record.header_str(&name.to_lowercase()));
+    let mut in_headers = TENANT_HEADERS.into_iter().filter_map(header);
+    let in_header = in_headers.next();
+    anyhow::ensure!(in_headers.all(|other| Some(other) == in_header), "its headers name two tenants");
     let named = in_header.or(record.key_str().filter(|_| config.format == RecordFormat::Mimir));
     Ok(named.map_or_else(|| Ok(config.tenant.clone()), TenantId::new)?)
 }
@@ -155,7 +159,7 @@ fn decode(format: RecordFormat, record: &ConsumerRecord, points: &mut Points) ->
         RecordFormat::OtlpJson => Format::OtlpJson,
         RecordFormat::Influx => Format::Influx { precision_ns: None, database: String::new() },
         RecordFormat::Graphite => Format::Graphite,
-        RecordFormat::Text => Format::Text(Syntax::Classic, Vec::new()),
+        RecordFormat::Text => Format::Text(Syntax::Classic),
         RecordFormat::Json => Format::Json,
         RecordFormat::PrometheusKafkaAdapter => Format::KafkaAdapter,
     };
