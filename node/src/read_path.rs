@@ -4,6 +4,10 @@
 //! to keep the same promise: an incomplete answer says which shards it misses. Single selectors are aggregated series by series,
 //! where the samples are: on this node as far as it has the shards, and otherwise on nodes that have them (`parts.rs`). The other
 //! replicas only say which series they have other samples of.
+//!
+//! After a change of a tenant's number of shards, a series can have samples in two shards, and must not be aggregated twice. If several
+//! nodes share an aggregation, each checks that its series are in the shards that writes use now: then no other node has them. The time of
+//! the change would not tell, because late samples go to the new shard. If a check fails, the series are read and merged instead.
 
 pub(crate) mod parts;
 
@@ -14,11 +18,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use saturn_cluster::{Cluster, Coordinator, Replica};
 use saturn_model::{
-    Estimate, Fingerprint, OverBudget, Selection, SeriesColumns, TenantId, TimestampMs, Unread,
+    Estimate, Fingerprint, OverBudget, Selection, SeriesColumns, ShardId, TenantId, TimestampMs, Unread,
 };
 use saturn_promql::{PartialGroups, SelectorAggregate, SeriesFold};
 use saturn_query_frontend::{FetchError, Fetched, SeriesSource, Within};
-use saturn_replication::{Completeness, Differing, Freshness, Moment, Others, ReadError, SelectRequest};
+use saturn_replication::{
+    Completeness, Differing, Freshness, Moment, Others, ReadError, Readers, SelectRequest,
+};
+use saturn_ring::Subset;
 use tracing::Instrument as _;
 
 use crate::quotas::reads::Reads;
@@ -99,11 +106,17 @@ impl SeriesSource for QuorumSource {
         series_max: usize,
         within: Within<'_, Moment>,
     ) -> Result<Option<PartialGroups>, FetchError> {
-        let Some((members, readers)) = self.coordinator.readers(&selection.tenant) else { return Ok(None) };
-        let parts = readers.into_iter().map(async |(node, shards)| {
+        let Some(Readers { members, shards }) = self.coordinator.readers(&selection.tenant) else {
+            return Ok(None);
+        };
+        let written = self.coordinator.tenant(&selection.tenant).written.len();
+        let written_shards =
+            (shards.len() > 1).then(|| u16::try_from(written).expect("shard ids are 16 bits"));
+        let parts = shards.into_iter().map(async |(node, shards)| {
             let (selection, aggregate, age_max) = (selection.clone(), aggregate.clone(), within.age_max);
             let windows = selection.windows;
-            let part = Part { selection, windows, aggregate, shards, series_max, members, age_max };
+            let part =
+                Part { selection, windows, aggregate, shards, series_max, members, age_max, written_shards };
             if node == *self.cluster.id() {
                 self.aggregate_here(&part, within).await
             } else {
@@ -142,8 +155,11 @@ impl QuorumSource {
         let parts = threads.min(shards.len().max(1));
         let mut shares: Vec<Vec<Others>> = (0..parts).map(|_| Vec::new()).collect();
         shards.into_iter().enumerate().for_each(|(at, shard)| shares[at % parts].push(shard));
+        let tenant = self.coordinator.tenant(&part.selection.tenant);
+        let written =
+            part.written_shards.map(|size| Subset::of(&tenant.id, size, tenant.read.cluster_shards()));
         let folding = shares.into_iter().map(|shards| {
-            let fold = Folding::new(aggregate.clone());
+            let fold = Folding::new(aggregate.clone(), written.clone());
             let (replica, request, stopped) =
                 (self.replica.clone(), Arc::clone(&request), Arc::clone(&stopped));
             tokio::task::spawn_blocking(move || fold.read(&replica, &request, shards, &stopped))
@@ -174,6 +190,8 @@ struct Folding {
     /// What other threads have aggregated.
     others: Vec<PartialGroups>,
     seen: HashSet<Fingerprint>,
+    /// The shards that writes use, if other nodes aggregate some of the tenant's shards.
+    written: Option<Subset>,
     metrics: HashSet<String>,
     /// This node's samples of series of which other replicas have other samples.
     apart: Vec<SeriesColumns>,
@@ -181,15 +199,22 @@ struct Folding {
 }
 
 impl Folding {
-    fn new(aggregate: SelectorAggregate) -> Self {
+    fn new(aggregate: SelectorAggregate, written: Option<Subset>) -> Self {
         Self {
             fold: SeriesFold::new(aggregate),
             others: Vec::new(),
             seen: HashSet::new(),
+            written,
             metrics: HashSet::new(),
             apart: Vec::new(),
             differing: Differing::default(),
         }
+    }
+
+    /// Records a series of a shard. Returns false if another shard has it too, or may have it.
+    fn claim(&mut self, fingerprint: Fingerprint, shard: ShardId) -> bool {
+        self.seen.insert(fingerprint)
+            && self.written.as_ref().is_none_or(|written| written.shard_of(fingerprint) == shard)
     }
 
     /// Reads shards from this node. `None`: they cannot be aggregated so.
@@ -207,8 +232,7 @@ impl Folding {
                 if !self.metrics.contains(metric) {
                     self.metrics.insert(metric.to_owned());
                 }
-                // After a change of the tenant's spread, a series can be in two shards. Only a normal read merges them.
-                goes_on = self.seen.insert(fingerprint) && !stopped.load(Ordering::Relaxed);
+                goes_on = self.claim(fingerprint, others.shard) && !stopped.load(Ordering::Relaxed);
                 goes_on &= series.left_out.unread.0.is_none();
                 if !others.agree(series, fingerprint) {
                     self.apart.push(series.clone());
@@ -219,6 +243,9 @@ impl Folding {
                 if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             });
             if read.is_err() || !goes_on {
+                return None;
+            }
+            if !others.unseen().into_iter().all(|fingerprint| self.claim(fingerprint, others.shard)) {
                 return None;
             }
             self.differing.add(others);

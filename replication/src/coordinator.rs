@@ -3,7 +3,7 @@
 //! Every node is a coordinator. Coordinators share no state and need no agreement: the epochs of the records
 //! fence those that are out of date.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -20,7 +20,7 @@ use crate::answers::{
 use crate::core::{Core, Settings};
 use crate::metrics::Metrics;
 use crate::reads::changes::Moment;
-use crate::reads::compare::{Differing, Freshness, Others};
+use crate::reads::compare::{Differing, Freshness, Others, Readers};
 use crate::reads::confirmations::Confirmations;
 use crate::reads::pace::ReadPace;
 use crate::reads::{changes, compare, merge, read};
@@ -113,9 +113,8 @@ impl<P: Peers> Coordinator<P> {
         Ok(answer)
     }
 
-    /// Who can best read which of a tenant's shards for an aggregation, this node if it has them, and the version of the member list by
-    /// which the shards were chosen. `None`: parts of them cannot be aggregated apart now.
-    pub fn readers(&self, tenant: &TenantId) -> Option<(u64, BTreeMap<NodeId, BTreeSet<ShardId>>)> {
+    /// Chooses a node to aggregate each of a tenant's shards: this node if it has the shard. `None`: a shard has no reader.
+    pub fn readers(&self, tenant: &TenantId) -> Option<Readers> {
         compare::readers(&self.core, tenant)
     }
 

@@ -41,7 +41,7 @@ pub use handle::{AdoptError, Adoption, Held, MemberList, PersistError, Placement
 pub use peers::Peers;
 pub use quorum::{QuorumState, QuorumTracker};
 pub use reads::changes::Moment;
-pub use reads::compare::{Differing, Freshness, Others};
+pub use reads::compare::{Differing, Freshness, Others, Readers};
 pub use reads::progress::{Ask, RESTARTS_MAX, ReadProgress};
 pub use reads::taking::{SelectSink, Taking};
 pub use requests::{

@@ -292,7 +292,7 @@ pub struct Position {
     pub process: u64,
     /// Since the process opened its storage.
     pub at_us: u64,
-    /// The sum of all shards' epochs: deletions and moves make it grow.
+    /// Grows with each deletion, each move of a shard, and each time that a tenant gets more shards.
     pub epochs: u64,
 }
 

@@ -119,7 +119,10 @@ impl Replica {
     /// Where this node is, and from which time on samples of these tenants have come or gone since an earlier position.
     pub(crate) fn changes(&self, tenants: &[TenantId], since: Option<Position>) -> Changes {
         let (process, at) = self.engine.moment();
-        let epochs = self.placement.load().shards.iter().map(|record| record.epoch.0).sum();
+        let placement = self.placement.load();
+        // The asking node may not know yet that a tenant has more shards, but one node of each quorum does.
+        let epochs =
+            placement.tenants.widened + placement.shards.iter().map(|record| record.epoch.0).sum::<u64>();
         let now = Position { process, at_us: u64::try_from(at.as_micros()).unwrap_or(u64::MAX), epochs };
         let from = match since {
             Some(since) if (since.process, since.epochs) == (process, epochs) => {

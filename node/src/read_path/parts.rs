@@ -29,6 +29,10 @@ pub(crate) struct Part {
     /// Version of the member list by which the shards were chosen.
     pub(crate) members: u64,
     pub(crate) age_max: Duration,
+    /// The tenant's number of shards for writes, if other nodes aggregate some of its shards. The part fails if it finds a series
+    /// in a shard that writes would not choose.
+    #[serde(default)]
+    pub(crate) written_shards: Option<u16>,
 }
 
 /// What came of it.
@@ -37,6 +41,9 @@ struct Found {
     /// Who was read.
     nodes: BTreeSet<NodeId>,
     groups: Vec<u8>,
+    /// Confirms the check of [`Part::written_shards`]. Version 0.2.0 does not check, and its responses fail to decode for lack of this
+    /// field. It must stay behind the others, where that version ignores it.
+    written_shards: Option<u16>,
 }
 
 /// Has another node compute a part. `None`: the shards must be read in the normal way.
@@ -53,7 +60,10 @@ pub(crate) async fn ask(
         return None;
     }
     let body: Vec<Bytes> = body.try_collect().await.ok()?;
-    let Found { nodes, groups } = postcard::from_bytes(&body.concat()).ok()?;
+    let Found { nodes, groups, written_shards } = postcard::from_bytes(&body.concat()).ok()?;
+    if written_shards != part.written_shards {
+        return None;
+    }
     if let Some(moment) = moment {
         moment.note(nodes);
     }
@@ -61,10 +71,25 @@ pub(crate) async fn ask(
 }
 
 /// The answer for whoever asked for a part.
-pub(crate) fn answer(moment: &Moment, groups: &PartialGroups) -> Option<PeerAnswer> {
-    let found = Found { nodes: moment.read(), groups: groups.to_bytes() };
+pub(crate) fn answer(part: &Part, moment: &Moment, groups: &PartialGroups) -> Option<PeerAnswer> {
+    let found =
+        Found { nodes: moment.read(), groups: groups.to_bytes(), written_shards: part.written_shards };
     let bytes = Bytes::from(postcard::to_allocvec(&found).ok()?);
     let pieces = (0..bytes.len()).step_by(PIECE_BYTES);
     let pieces: Vec<_> = pieces.map(|at| Ok(bytes.slice(at..bytes.len().min(at + PIECE_BYTES)))).collect();
     Some(PeerAnswer { status: 200, body: stream::iter(pieces).boxed() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_0_2_0_reads_new_responses_and_its_unchecked_ones_are_rejected() {
+        type Released = (BTreeSet<NodeId>, Vec<u8>);
+        let released: Released = (BTreeSet::new(), vec![1, 2]);
+        let found = Found { nodes: BTreeSet::new(), groups: vec![1, 2], written_shards: Some(8) };
+        assert_eq!(postcard::from_bytes(&postcard::to_allocvec(&found).unwrap()), Ok(released.clone()));
+        assert!(postcard::from_bytes::<Found>(&postcard::to_allocvec(&released).unwrap()).is_err());
+    }
 }

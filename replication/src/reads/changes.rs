@@ -2,7 +2,7 @@
 //!
 //! Each replica knows from which time on samples have come or gone since a moment of its own. A read begins by asking all
 //! replicas where they are, and notes which of them it reads. Later these are asked what has changed since. Whatever has not is what the
-//! same quorum would answer now.
+//! same quorum would answer now. That holds only while the tenants have the same shards: a new shard may be on nodes that were not read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use saturn_model::{TenantId, TimestampMs};
-use saturn_ring::NodeId;
+use saturn_ring::{NodeId, Subset};
 
 use crate::core::Core;
 use crate::{Peers, Position};
@@ -18,6 +18,8 @@ use crate::{Peers, Position};
 /// Where the replicas were when a read began, and which of them were read.
 #[derive(Debug, Default)]
 pub struct Moment {
+    /// The shards that queries of each tenant read.
+    shards: Vec<Subset>,
     positions: BTreeMap<NodeId, Position>,
     read: Mutex<BTreeSet<NodeId>>,
 }
@@ -46,12 +48,10 @@ pub(crate) async fn begin<P: Peers>(
     earlier: Option<&Moment>,
 ) -> (Moment, Option<TimestampMs>) {
     let placement = core.placement.load();
-    let mut nodes: BTreeSet<&NodeId> = BTreeSet::new();
-    for tenant in tenants {
-        for shard in core.tenant(tenant).0.read.ids() {
-            nodes.extend(placement.record(shard).into_iter().flat_map(|record| record.readers()));
-        }
-    }
+    let shards: Vec<Subset> = tenants.iter().map(|tenant| core.tenant(tenant).0.read.clone()).collect();
+    let earlier = earlier.filter(|earlier| earlier.shards == shards);
+    let records = shards.iter().flat_map(Subset::ids).filter_map(|shard| placement.record(shard));
+    let mut nodes: BTreeSet<&NodeId> = records.flat_map(|record| record.readers()).collect();
     nodes.retain(|node| **node == core.me || core.peers.is_alive(node));
     // Whoever is slower than this would hold up the read.
     let patience = core.pace.hedge_after(core.settings.hedge_delay);
@@ -67,5 +67,5 @@ pub(crate) async fn begin<P: Peers>(
     let positions = answers.into_iter().map(|(node, changes)| (node, changes.now)).collect();
     // What is taken from the earlier answer comes from whom that one read.
     let read = Mutex::new(if unchanged.is_some() { read } else { BTreeSet::new() });
-    (Moment { positions, read }, unchanged)
+    (Moment { shards, positions, read }, unchanged)
 }

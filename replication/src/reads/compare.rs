@@ -89,6 +89,11 @@ impl Others {
         }
         self.differing.len() == differing
     }
+
+    /// The series that only other replicas have, once [`Self::agree`] has seen all series of the shard.
+    pub fn unseen(&self) -> BTreeSet<Fingerprint> {
+        self.replicas.iter().flat_map(|(_, digests)| digests.series.keys().copied()).collect()
+    }
 }
 
 impl Differing {
@@ -203,20 +208,25 @@ async fn unconfirmed<P: Peers>(
     Ok((confirmed, shards))
 }
 
+/// The nodes that aggregate the shards of a tenant.
+#[derive(Debug)]
+pub struct Readers {
+    /// Version of the member list by which the shards were chosen.
+    pub members: u64,
+    /// The shards of each node.
+    pub shards: BTreeMap<NodeId, BTreeSet<ShardId>>,
+}
+
 /// See [`crate::Coordinator::readers`].
-pub(crate) fn readers<P: Peers>(
-    core: &Core<P>,
-    tenant: &TenantId,
-) -> Option<(u64, BTreeMap<NodeId, BTreeSet<ShardId>>)> {
+pub(crate) fn readers<P: Peers>(core: &Core<P>, tenant: &TenantId) -> Option<Readers> {
     let (tenant, members) = core.tenant(tenant);
     let placement = core.placement.load();
-    let mut readers: BTreeMap<NodeId, BTreeSet<ShardId>> = BTreeMap::new();
+    let mut shards: BTreeMap<NodeId, BTreeSet<ShardId>> = BTreeMap::new();
     for shard in tenant.read.ids() {
         let order = preference(shard, placement.record(shard)?, &core.me, |node| core.peers.is_alive(node));
-        readers.entry(order.into_iter().next()?.0).or_default().insert(shard);
+        shards.entry(order.into_iter().next()?.0).or_default().insert(shard);
     }
-    // While the tenant moves to other shards, a series can be in two, and each reader sees only its own.
-    (readers.len() == 1 || tenant.read == tenant.written).then_some((members, readers))
+    Some(Readers { members, shards })
 }
 
 /// Reads shards from one replica each, and compares their series with those of others.

@@ -176,7 +176,14 @@ mod tests {
         placement.members[0].standing = MemberStatus::Draining;
         placement.members[1].standing = MemberStatus::Draining;
         carry_out(&mut placement);
-        assert_eq!(placement.slots_of(&placement.members[1].id), 0);
+        let (drained, others) = placement.members.split_at(2);
+        assert!(
+            drained
+                .iter()
+                .all(|member| member.zone == drained[0].zone && placement.slots_of(&member.id) == 0)
+        );
+        let slots: usize = others.iter().map(|member| placement.slots_of(&member.id)).sum();
+        assert_eq!(slots, 3 * placement.shards.len());
     }
 
     #[test]

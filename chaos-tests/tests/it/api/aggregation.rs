@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, Endpoint, Order, compare, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, Order, compare, now_ms};
 
 const STALE: u64 = 0x7ff0_0000_0000_0002;
 
@@ -127,6 +127,45 @@ async fn nodes_aggregate_what_others_ask_for() -> Result<()> {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (all, aggregated) = (2 * QUERIES.len() as u64, ask_all(&cluster, end_ms).await?);
     ensure!(aggregated == all, "{aggregated} of {all} queries were aggregated at the data");
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_series_counts_once_after_its_tenant_changes_shards() -> Result<()> {
+    const SERIES: usize = 30;
+    let extra_args = ["--cluster.shards=16", "--shuffle-sharding.tenants=demo=4/4"].map(String::from).into();
+    let options = ClusterOptions { nodes: 6, zones: 3, extra_args, ..ClusterOptions::default() };
+    let (cluster, start_ms) = (Cluster::start_with(options).await?, now_ms() - 3_600_000);
+    let write = async |time_ms| {
+        let one = |n: usize| Series::new(&[("__name__", "orders"), ("n", &n.to_string())], &[(time_ms, 1.0)]);
+        let reply = cluster.endpoint(0, "demo").write(&(0..SERIES).map(one).collect::<Vec<_>>()).await?;
+        ensure!(reply.status == 204, "{reply:?}");
+        Ok(())
+    };
+    let check = async |time_ms| {
+        // One series at a time: among many, some node finds one in two of its own shards and gives up.
+        for n in 0..SERIES {
+            let query = format!("sum(orders{{n=\"{n}\"}})");
+            let answer = cluster.endpoint(n % 6, "demo").query(&query, time_ms).await?.complete()?;
+            ensure!(answer.single()? == "1", "{query}: {answer:?}");
+        }
+        Ok(())
+    };
+    write(start_ms).await?;
+    // All samples are older than the changes, as in a backfill.
+    for (shards, time_ms) in [(12, start_ms + 1000), (6, start_ms + 2000), (16, start_ms + 3000)] {
+        cluster.saturnctl(0, &["tenant", "set", "--tenant", "demo", &format!("shards={shards}")])?;
+        write(time_ms).await?;
+        check(time_ms).await.with_context(|| format!("{shards} shards"))?;
+    }
+    let (later_ms, before) = (start_ms + 1_800_000, aggregated(&cluster).await?);
+    write(later_ms).await?;
+    check(later_ms).await?;
+    let pushed_down = aggregated(&cluster).await? - before;
+    ensure!(
+        pushed_down == SERIES as u64,
+        "pushdown served {pushed_down} queries that read only the new shards"
+    );
     cluster.finish().await
 }
 
