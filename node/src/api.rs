@@ -2,6 +2,7 @@
 
 pub(crate) mod answer;
 pub(crate) mod error;
+pub(crate) mod filters;
 pub(crate) mod params;
 
 use axum::Router;

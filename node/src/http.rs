@@ -15,13 +15,14 @@ use tracing::{Instrument as _, Span};
 
 use crate::access::{Access, Right, sign_in};
 use crate::alerting::{self, Alerting};
+use crate::api::filters::Filtering::{self, Applied, Rejected};
 use crate::ingest::{self, Ingest};
 use crate::operator::{self, Operator};
 use crate::prometheus::{self, Queries, absent};
 use crate::ui;
 
-/// Routes by the right that they ask for.
-type Groups = Vec<(Right, Router)>;
+/// Routes by the right that they ask for, and by what they do with label filters.
+type Groups = Vec<(Right, Filtering, Router)>;
 
 /// What all endpoints need.
 pub(crate) struct Endpoints {
@@ -67,7 +68,9 @@ pub(crate) fn router(endpoints: Endpoints, traced_one_in: u64) -> Router {
     let sampling = Arc::new(Sampling { one_in: traced_one_in, requests: AtomicU64::new(0) });
     let access = endpoints.access.clone();
     let merged = |groups: Groups| {
-        let guarded = groups.into_iter().map(|(right, routes)| access.guard(right, routes));
+        let guarded = groups
+            .into_iter()
+            .map(|(right, filtering, routes)| access.guard(right, filtering.enforce(routes)));
         guarded.fold(Router::new(), Router::merge)
     };
     let top = merged(pages(&endpoints));
@@ -82,18 +85,19 @@ pub(crate) fn router(endpoints: Endpoints, traced_one_in: u64) -> Router {
 
 /// What a listener for OpenTelemetry answers.
 pub(crate) fn otlp_router(Endpoints { access, ingest, .. }: &Endpoints) -> Router {
-    access.guard(Right::Tenant(Scope::Write), ingest::protocols::otlp_routes().with_state(ingest.clone()))
+    let routes = ingest::protocols::otlp_routes().with_state(ingest.clone());
+    access.guard(Right::Tenant(Scope::Write), Applied.enforce(routes))
 }
 
 /// What exists at the top only.
 fn pages(Endpoints { access, operator, alerting, .. }: &Endpoints) -> Groups {
     vec![
-        (Right::Nothing, ui::routes()),
-        (Right::Nothing, sign_in::routes(Arc::clone(&access.credentials))),
-        (Right::Nothing, operator::routes::probes(operator.clone())),
-        (Right::Nothing, alerting::api::links(Arc::clone(alerting))),
-        (Right::Cluster(Scope::Read), operator::routes::metrics(operator.clone())),
-        (Right::Operate, operator::routes::reload(operator.clone())),
+        (Right::Nothing, Applied, ui::routes()),
+        (Right::Nothing, Applied, sign_in::routes(Arc::clone(&access.credentials))),
+        (Right::Nothing, Applied, operator::routes::probes(operator.clone())),
+        (Right::Nothing, Rejected, alerting::api::links(Arc::clone(alerting))),
+        (Right::Cluster(Scope::Read), Rejected, operator::routes::metrics(operator.clone())),
+        (Right::Operate, Rejected, operator::routes::reload(operator.clone())),
     ]
 }
 
@@ -101,23 +105,24 @@ fn api(Endpoints { access, ingest, queries, alerting, operator }: Endpoints) -> 
     let deletion = access.if_enabled(operator::routes::deletion(operator.clone()));
     let storage = access.if_enabled(operator::routes::storage(operator.clone()).merge(absent::snapshots()));
     vec![
-        (Right::Tenant(Scope::Write), ingest::protocols::routes(ingest.clone())),
-        (Right::Tenant(Scope::Write), ingest::agents::sending(ingest.clone())),
-        (Right::Tenant(Scope::Read), ingest::agents::reading(ingest.clone())),
-        (Right::Tenant(Scope::Admin), ingest::agents::managing(ingest)),
-        (Right::Nothing, ingest::protocols::greetings()),
-        (Right::Tenant(Scope::Read), prometheus::routes::routes(queries)),
-        (Right::Tenant(Scope::Read), absent::routes()),
-        (Right::Tenant(Scope::Read), alerting::api::reading(Arc::clone(&alerting))),
-        (Right::Tenant(Scope::Write), alerting::api::sending(Arc::clone(&alerting))),
-        (Right::Tenant(Scope::Rules), alerting::api::managing(alerting)),
-        (Right::Tenant(Scope::Read), operator::routes::version()),
-        (Right::Tenant(Scope::Read), operator::routes::of_tenant(operator.clone())),
-        (Right::Tenant(Scope::Admin), deletion),
-        (Right::Cluster(Scope::Read), operator::routes::status(operator.clone())),
-        (Right::Cluster(Scope::Read), absent::of_storage()),
-        (Right::Cluster(Scope::Admin), storage),
-        (Right::Operate, operator::routes::changes(operator)),
+        (Right::Tenant(Scope::Write), Applied, ingest::protocols::routes(ingest.clone())),
+        (Right::Tenant(Scope::Write), Rejected, ingest::agents::sending(ingest.clone())),
+        (Right::Tenant(Scope::Read), Rejected, ingest::agents::reading(ingest.clone())),
+        (Right::Tenant(Scope::Admin), Rejected, ingest::agents::managing(ingest)),
+        (Right::Nothing, Applied, ingest::protocols::greetings()),
+        (Right::Tenant(Scope::Read), Applied, prometheus::routes::routes(queries.clone())),
+        (Right::Tenant(Scope::Read), Rejected, prometheus::routes::reports(queries)),
+        (Right::Tenant(Scope::Read), Applied, absent::routes()),
+        (Right::Tenant(Scope::Read), Rejected, alerting::api::reading(Arc::clone(&alerting))),
+        (Right::Tenant(Scope::Write), Rejected, alerting::api::sending(Arc::clone(&alerting))),
+        (Right::Tenant(Scope::Rules), Rejected, alerting::api::managing(alerting)),
+        (Right::Tenant(Scope::Read), Applied, operator::routes::version()),
+        (Right::Tenant(Scope::Read), Rejected, operator::routes::of_tenant(operator.clone())),
+        (Right::Tenant(Scope::Admin), Applied, deletion),
+        (Right::Cluster(Scope::Read), Rejected, operator::routes::status(operator.clone())),
+        (Right::Cluster(Scope::Read), Rejected, absent::of_storage()),
+        (Right::Cluster(Scope::Admin), Rejected, storage),
+        (Right::Operate, Rejected, operator::routes::changes(operator)),
     ]
 }
 
@@ -127,7 +132,7 @@ pub(crate) async fn table(endpoints: Endpoints) -> String {
     use tower::ServiceExt as _;
 
     let mut rows = std::collections::BTreeSet::new();
-    for (right, routes) in pages(&endpoints).into_iter().chain(api(endpoints)) {
+    for (right, _, routes) in pages(&endpoints).into_iter().chain(api(endpoints)) {
         let needs = match right {
             Right::Nothing => "nothing".to_owned(),
             Right::Tenant(scope) => format!("`{}`", scope.name()),

@@ -70,6 +70,22 @@ impl Annotations {
         }
     }
 
+    /// Whether there are no warnings and no infos.
+    pub fn is_empty(&self) -> bool {
+        self.warnings.is_empty() && self.infos.is_empty()
+    }
+
+    /// Whether each annotation of `other` is among these, with the same position and figures.
+    pub fn contains(&self, other: &Annotations) -> bool {
+        other.warnings.iter().all(|warning| self.warnings.contains(warning))
+            && other.infos.iter().all(|info| self.infos.contains(info))
+    }
+
+    /// Whether an annotation has figures that add up over all steps of its query.
+    pub fn count_steps(&self) -> bool {
+        self.infos.iter().any(|info| info.repair.is_some())
+    }
+
     /// Adds all annotations of `other`.
     pub fn merge(&mut self, other: Annotations) {
         other.warnings.into_iter().for_each(|annotation| add(&mut self.warnings, annotation));

@@ -8,12 +8,14 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use saturn_model::{Cache, SeriesColumns, TenantId, TimestampMs};
-use saturn_promql::ast::Expr;
-use saturn_promql::{Annotations, EvalParams, is_same_in_every_range};
+use saturn_promql::Annotations;
 use tokio::sync::Semaphore;
+
+use crate::filters::LabelFilters;
 
 /// See the module's description. `M`: a moment of the source.
 pub(crate) struct Answers<M> {
@@ -38,15 +40,19 @@ impl Drop for First {
     }
 }
 
-/// A query at steps that are a multiple of their distance apart, whatever the first and the last one is.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// The cache key: everything that decides the result of a step, apart from the samples. The source compares the tenants' shards.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Question {
     pub(crate) tenants: Vec<TenantId>,
-    text: String,
-    step_ms: i64,
+    pub(crate) text: String,
+    pub(crate) filters: LabelFilters,
+    /// Whether downsampled data is bypassed.
+    pub(crate) reads_raw_samples: bool,
+    pub(crate) age_max: Duration,
+    pub(crate) step_ms: i64,
     /// Where the steps lie between two multiples of their distance.
-    phase_ms: i64,
-    lookback_ms: i64,
+    pub(crate) phase_ms: i64,
+    pub(crate) lookback_ms: i64,
 }
 
 /// What was answered, and when its samples were read.
@@ -64,19 +70,6 @@ pub(crate) struct Steps {
     /// Sorted by labels.
     pub(crate) series: Vec<SeriesColumns>,
     pub(crate) annotations: Annotations,
-}
-
-impl Question {
-    /// The question of a range query, if its steps are the same in every query that has them.
-    pub(crate) fn of(tenants: &[TenantId], text: &str, expr: &Expr, params: &EvalParams) -> Option<Self> {
-        (params.step_ms > 0 && is_same_in_every_range(expr)).then(|| Self {
-            tenants: tenants.to_vec(),
-            text: text.to_owned(),
-            step_ms: params.step_ms,
-            phase_ms: params.start.0.rem_euclid(params.step_ms),
-            lookback_ms: params.lookback_ms,
-        })
-    }
 }
 
 impl<M> Answers<M> {
@@ -112,7 +105,9 @@ impl<M> Answers<M> {
         moment: M,
         steps: impl FnOnce() -> Steps,
     ) {
-        let bytes = bytes + size_of::<Answer<M>>() + 2 * (size_of::<Question>() + question.text.len());
+        let bytes = bytes
+            + size_of::<Answer<M>>()
+            + 2 * (size_of::<Question>() + question.text.len() + question.filters.bytes());
         // The copy is made without the lock.
         let is_taken = self.known.lock().takes(bytes);
         if is_taken {
@@ -124,6 +119,8 @@ impl<M> Answers<M> {
 
 impl Steps {
     /// Those from `first` on and before `unchanged_before`, at most until `last`; nothing, if there are none.
+    ///
+    /// If there are annotations and the range is another one, the last step is left to be computed, which can confirm them.
     pub(crate) fn part(
         &self,
         (first, last): (i64, i64),
@@ -131,7 +128,14 @@ impl Steps {
         unchanged_before: TimestampMs,
     ) -> Option<Self> {
         // The last step that still holds.
-        let unchanged = unchanged_before.0.saturating_sub(1).min(self.steps.1).min(last);
+        let mut unchanged = unchanged_before.0.saturating_sub(1).min(self.steps.1).min(last);
+        let is_same_range = (first, last) == self.steps && unchanged == last;
+        if !is_same_range && !self.annotations.is_empty() {
+            if self.annotations.count_steps() {
+                return None;
+            }
+            unchanged = unchanged.min(last - step_ms);
+        }
         if self.steps.0 > first || unchanged < first {
             return None;
         }
@@ -165,8 +169,6 @@ pub(crate) fn join(earlier: Vec<SeriesColumns>, later: Vec<SeriesColumns>) -> Ve
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use saturn_model::Labels;
 
     use super::*;
@@ -204,9 +206,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn equal_queries_wait_for_the_first() {
-        let params = EvalParams::range(TimestampMs(0), TimestampMs(40), 10);
-        let expr = saturn_promql::parse("up").expect("valid");
-        let question = Question::of(&[], "up", &expr, &params).expect("the same in every range");
+        let question = Question::default();
         let answers = Answers::<()>::new(1000);
         let first = answers.first(&question, (0, 40)).await.expect("nobody else asks");
         assert!(answers.first(&question, (0, 50)).await.is_some(), "other steps are another query");

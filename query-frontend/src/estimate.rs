@@ -3,12 +3,13 @@
 //! People ask for it (`saturnctl query explain`). The frontend does, too, if memory is short: a query that does not fit beside others
 //! waits until it runs alone.
 
-use saturn_model::{Estimate, Matcher, Selection, TimestampMs};
+use saturn_model::{Estimate, Matcher, TimestampMs};
 use saturn_promql::ast::Expr;
-use saturn_promql::{DataRequest, EvalParams, SelectorRequest, data_requests};
+use saturn_promql::{DataRequest, EvalParams, data_requests};
 
+use crate::QueryError;
+use crate::fetch::selections;
 use crate::frontend::{Frontend, QueryRequest, SeriesSource, params, parse};
-use crate::{QueryError, tenants};
 
 /// While so little of the memory is taken, nobody estimates: a part of all.
 const FREE_PART: usize = 4;
@@ -71,24 +72,14 @@ impl<S: SeriesSource> Frontend<S> {
     ) -> Option<Vec<PlannedRead>> {
         let mut reads = Vec::new();
         for data in data_requests(expr, params) {
-            let SelectorRequest { matchers, start, end, hints } = data.selector();
-            let (chosen, matchers) = tenants::chosen(&request.asker.tenants, matchers);
-            for tenant in chosen {
-                let (tenant, matchers) = (tenant.clone(), matchers.clone());
-                let selector = written(&matchers);
-                let selection = Selection {
-                    tenant,
-                    matchers,
-                    start: *start,
-                    end: *end,
-                    windows: request.detail.windows(*hints),
-                };
+            for selection in selections(request, data.selector()) {
+                let (selector, range) = (written(&selection.matchers), (selection.start, selection.end));
                 let estimate = self.source.estimate(selection).await?;
                 let bytes = match &data {
                     DataRequest::Aggregate(_) => 0,
                     DataRequest::Series(_) => estimate.bytes(),
                 };
-                reads.push(PlannedRead { selector, range: (*start, *end), estimate, bytes });
+                reads.push(PlannedRead { selector, range, estimate, bytes });
             }
         }
         Some(reads)
@@ -107,11 +98,13 @@ mod tests {
     use std::time::Duration;
 
     use prometheus_client::registry::Registry;
-    use saturn_model::{Limits, Memory, TenantId};
+    use saturn_model::{Limits, Memory, Selection, TenantId};
     use saturn_promql::{PartialGroups, SelectorAggregate};
 
     use super::*;
-    use crate::{Asker, Detail, EarlierAnswers, FetchError, Fetched, QueryTime, Settings, Within};
+    use crate::{
+        Asker, Detail, EarlierAnswers, FetchError, Fetched, LabelFilters, QueryTime, Settings, Within,
+    };
 
     /// Has nothing, but seems to have so many samples. Counts reads.
     struct Source(u64, AtomicUsize);
@@ -168,6 +161,7 @@ mod tests {
             answers: EarlierAnswers::Ignored,
             age_max: Duration::ZERO,
             detail: Detail::Enough,
+            filters: LabelFilters::default(),
         };
         let end_others = async {
             tokio::time::sleep(Duration::from_millis(300)).await;

@@ -17,9 +17,9 @@ use saturn_model::{
 };
 use saturn_promql::ast::{Expr, ExprKind};
 use saturn_promql::{
-    Annotations, DataRequest, EvalError, EvalParams, ParseLimits, PartialGroups, QueryResult,
-    RenderedAnnotations, SampleStats, SelectorAggregate, SelectorHints, SelectorRequest, Source, SourceError,
-    Value, data_requests, evaluate_on, parse_with_limits,
+    Annotations, EvalError, EvalParams, ParseLimits, PartialGroups, QueryResult, RenderedAnnotations,
+    SampleStats, SelectorAggregate, SelectorHints, SelectorRequest, Source, SourceError, Value, evaluate_on,
+    is_same_in_every_range, parse_with_limits,
 };
 
 use tracing::{Instrument as _, info_span};
@@ -28,9 +28,9 @@ use crate::admission::{Admission, Asker, Turn};
 use crate::answers::{self, Answers, Question, Steps};
 use crate::cores::Cores;
 use crate::error::QueryError;
+use crate::filters::LabelFilters;
 use crate::journal::{Journal, QueryEntry};
 use crate::metrics::{Metrics, Outcome};
-use crate::tenants;
 
 /// Most steps of a range query: Prometheus's number, which its error message names.
 const STEPS_MAX: i128 = 11_000;
@@ -173,6 +173,8 @@ pub struct QueryRequest {
     pub age_max: Duration,
     /// Which samples are read.
     pub detail: Detail,
+    /// Restricts every selector of the query.
+    pub filters: LabelFilters,
 }
 
 /// Which samples a query reads.
@@ -262,7 +264,7 @@ pub struct Frontend<S: SeriesSource> {
     pub(crate) memory: Memory,
     admission: Admission,
     cores: Arc<Cores>,
-    metrics: Metrics,
+    pub(crate) metrics: Metrics,
     pub(crate) journal: Journal,
 }
 
@@ -276,11 +278,11 @@ impl Drop for CancelOnDrop {
 }
 
 /// The fetched data of each request, as the evaluation reads it.
-struct Prefetched {
+pub(crate) struct Prefetched {
     /// Holds the series.
-    _budget: Arc<SampleBudget>,
-    series: Vec<(SelectorRequest, Arc<[SeriesColumns]>)>,
-    aggregates: Vec<(SelectorAggregate, Arc<PartialGroups>)>,
+    pub(crate) _budget: Arc<SampleBudget>,
+    pub(crate) series: Vec<(SelectorRequest, Arc<[SeriesColumns]>)>,
+    pub(crate) aggregates: Vec<(SelectorAggregate, Arc<PartialGroups>)>,
 }
 
 impl Source for Prefetched {
@@ -328,11 +330,37 @@ struct Computed {
 
 impl Computed {
     /// All steps are known.
-    fn nothing(now: tokio::time::Instant) -> Self {
-        let (annotations, samples) = (Annotations::default(), SampleStats::default());
-        let result = QueryResult { value: Value::Matrix(Vec::new()), annotations, samples };
-        Self { result, missing: Vec::new(), prepared: now }
+    fn nothing(annotations: Annotations) -> Self {
+        let result =
+            QueryResult { value: Value::Matrix(Vec::new()), annotations, samples: SampleStats::default() };
+        Self { result, missing: Vec::new(), prepared: tokio::time::Instant::now() }
     }
+}
+
+/// The key of a range query in the results cache, if its steps are the same in every query that has them.
+fn cache_key(request: &QueryRequest, expr: &Expr, params: &EvalParams) -> Option<Question> {
+    // Without `..`: a new field of the request must either join the key or be named here as having no effect on the result.
+    let QueryRequest {
+        asker,
+        text,
+        detail,
+        filters,
+        age_max,
+        time: _,
+        lookback_ms: _,
+        timeout: _,
+        answers: _,
+    } = request;
+    (params.step_ms > 0 && is_same_in_every_range(expr)).then(|| Question {
+        tenants: asker.tenants.clone(),
+        text: text.clone(),
+        filters: filters.clone(),
+        reads_raw_samples: *detail == Detail::Everything,
+        age_max: *age_max,
+        step_ms: params.step_ms,
+        phase_ms: params.start.0.rem_euclid(params.step_ms),
+        lookback_ms: params.lookback_ms,
+    })
 }
 
 /// The first and the last step of a range query.
@@ -342,12 +370,6 @@ fn steps(params: &EvalParams) -> (i64, i64) {
 
 fn count((first, last): (i64, i64), step_ms: i64) -> u64 {
     u64::try_from((last - first) / step_ms + 1).unwrap_or_default()
-}
-
-/// What was found for one request.
-enum Found {
-    Series(Fetched),
-    Groups(PartialGroups),
 }
 
 impl<S: SeriesSource> Frontend<S> {
@@ -420,7 +442,7 @@ impl<S: SeriesSource> Frontend<S> {
         let timeout = request.timeout.map_or(longest, |timeout| timeout.min(longest));
         let begin = tokio::time::Instant::now();
         let question = match request.answers {
-            EarlierAnswers::Used => Question::of(&request.asker.tenants, &request.text, &expr, &params),
+            EarlierAnswers::Used => cache_key(&request, &expr, &params),
             EarlierAnswers::Ignored => None,
         };
         let query = Planned { request: &request, expr, params, question, begin, deadline: begin + timeout };
@@ -460,23 +482,8 @@ impl<S: SeriesSource> Frontend<S> {
             }
             None => (None, None),
         };
-        let mut params = query.params.clone();
-        if let Some(known) = &known {
-            params.start = TimestampMs(known.steps.1 + params.step_ms);
-        }
-        let computed = if params.start > params.end {
-            None
-        } else {
-            Some(self.compute(query, params, moment.as_ref()).await?)
-        };
-        let Computed { result, missing, prepared } = computed.unwrap_or_else(|| Computed::nothing(admitted));
-        let QueryResult { mut value, mut annotations, samples } = result;
-        if let Value::Matrix(series) = &mut value
-            && let Some(known) = known
-        {
-            *series = answers::join(known.series, std::mem::take(series));
-            annotations.merge(known.annotations);
-        }
+        let Computed { result, missing, prepared } = self.complete(query, known, moment.as_ref()).await?;
+        let QueryResult { value, annotations, samples } = result;
         let bytes = bytes_of(&value);
         if let Value::Matrix(series) = &value
             && let Some((question, moment)) = query.question.clone().zip(moment.filter(S::is_known))
@@ -505,12 +512,36 @@ impl<S: SeriesSource> Frontend<S> {
         let answer = self.answers.get(question);
         let earlier = answer.as_ref().map(|answer| &answer.moment);
         let (moment, unchanged) = self.source.begin(&question.tenants, earlier).await;
-        let known = answer.zip(unchanged).and_then(|(answer, unchanged)| {
-            let known = answer.steps.part(asked, params.step_ms, unchanged)?;
-            self.metrics.known_steps.inc_by(count(known.steps, params.step_ms));
-            Some(known)
-        });
-        (moment, known)
+        let known = answer.zip(unchanged);
+        (moment, known.and_then(|(answer, unchanged)| answer.steps.part(asked, params.step_ms, unchanged)))
+    }
+
+    /// Computes the steps that follow the cached ones, and joins both.
+    ///
+    /// Annotations do not say which steps caused them. Cached ones therefore hold only for exactly the cached steps, or if the new steps
+    /// cause them too. Otherwise all steps are computed.
+    async fn complete(
+        &self,
+        query: &Planned<'_>,
+        cached: Option<Steps>,
+        moment: Option<&S::Moment>,
+    ) -> Result<Computed, QueryError> {
+        if let Some(cached) = cached {
+            let start = TimestampMs(cached.steps.1 + query.params.step_ms);
+            let mut computed = if start > query.params.end {
+                Computed::nothing(cached.annotations.clone())
+            } else {
+                self.compute(query, EvalParams { start, ..query.params.clone() }, moment).await?
+            };
+            if computed.result.annotations.contains(&cached.annotations)
+                && let Value::Matrix(series) = &mut computed.result.value
+            {
+                self.metrics.known_steps.inc_by(count(cached.steps, query.params.step_ms));
+                *series = answers::join(cached.series, std::mem::take(series));
+                return Ok(computed);
+            }
+        }
+        self.compute(query, query.params.clone(), moment).await
     }
 
     /// Reads and evaluates. Where only a few samples of each period are left and the steps lie between, it reads what those steps
@@ -539,106 +570,6 @@ impl<S: SeriesSource> Frontend<S> {
         let result =
             evaluating.await.map_err(|_| QueryError::Timeout { stage: "expression evaluation" })??;
         Ok(Computed { result, missing, prepared })
-    }
-
-    /// Fetches everything that the evaluation will ask for, all selectors at once.
-    async fn fetch(
-        &self,
-        query: &QueryRequest,
-        (expr, params): (&Expr, &EvalParams),
-        moment: Option<&S::Moment>,
-    ) -> Result<(Prefetched, Vec<String>), QueryError> {
-        let requests = data_requests(expr, params);
-        let budget = self.budget(&query.asker.limits);
-        let fetches = requests.iter().map(|request| {
-            let SelectorRequest { matchers, start, end, .. } = request.selector();
-            let span = info_span!("read", selector = ?matchers, seconds = (end.0 - start.0) / 1000);
-            let within = Within { budget: &budget, moment, age_max: query.age_max };
-            self.fetch_one(query, request, within).instrument(span)
-        });
-        let mut prefetched =
-            Prefetched { _budget: Arc::clone(&budget), series: Vec::new(), aggregates: Vec::new() };
-        let mut missing = Vec::new();
-        let mut samples = 0;
-        // The first that fails ends the others.
-        let all = futures::future::try_join_all(fetches).await.map_err(|e| match e {
-            FetchError::TooManySamples => too_many_samples(&e, query.asker.limits.query_samples_max),
-            FetchError::TooLarge(_) => QueryError::Execution(e.to_string()),
-            FetchError::OutOfMemory(e) => QueryError::OutOfMemory(e),
-            FetchError::Unavailable(text) => QueryError::Unavailable(text),
-        })?;
-        for (request, found) in requests.into_iter().zip(all) {
-            match (found, request) {
-                (Found::Groups(groups), DataRequest::Aggregate(aggregate)) => {
-                    self.metrics.aggregated_selectors.inc();
-                    prefetched.aggregates.push((*aggregate, Arc::new(groups)));
-                }
-                (Found::Series(fetched), request) => {
-                    samples += fetched.series.iter().map(SeriesColumns::weight).sum::<usize>();
-                    missing.extend(fetched.missing);
-                    prefetched.series.push((request.selector().clone(), fetched.series.into()));
-                }
-                (Found::Groups(_), DataRequest::Series(_)) => {}
-            }
-        }
-        self.metrics.fetched_samples.inc_by(samples as u64);
-        missing.sort();
-        missing.dedup();
-        Ok((prefetched, missing))
-    }
-
-    /// Fetches an aggregation as a whole if the source supports that, otherwise the series.
-    async fn fetch_one(
-        &self,
-        query: &QueryRequest,
-        request: &DataRequest,
-        within: Within<'_, S::Moment>,
-    ) -> Result<Found, FetchError> {
-        let series_max = query.asker.limits.query_series_max;
-        let SelectorRequest { matchers, start, end, hints } = request.selector();
-        let (tenants, matchers) = tenants::chosen(&query.asker.tenants, matchers);
-        let of = |tenant: &TenantId| Selection {
-            tenant: tenant.clone(),
-            matchers: matchers.clone(),
-            start: *start,
-            end: *end,
-            windows: query.detail.windows(*hints),
-        };
-        let [tenant] = &query.asker.tenants[..] else {
-            let selections = tenants.into_iter().map(of).collect();
-            return self.fetch_marked(selections, series_max, within).await.map(Found::Series);
-        };
-        let selection = of(tenant);
-        if let DataRequest::Aggregate(aggregate) = request
-            && let Some(groups) =
-                self.source.aggregate(selection.clone(), aggregate, series_max, within).await?
-        {
-            return Ok(Found::Groups(groups));
-        }
-        self.source.select(selection, series_max, within).await.map(Found::Series)
-    }
-
-    /// Fetches the series of several tenants. Each series says whose it is.
-    async fn fetch_marked(
-        &self,
-        selections: Vec<Selection>,
-        series_max: usize,
-        within: Within<'_, S::Moment>,
-    ) -> Result<Fetched, FetchError> {
-        let fetches = selections.into_iter().map(async |selection| -> Result<Fetched, FetchError> {
-            let tenant = selection.tenant.clone();
-            let mut fetched = self.source.select(selection, series_max, within).await?;
-            for series in &mut fetched.series {
-                series.labels = tenants::marked(&series.labels, &tenant);
-            }
-            Ok(fetched)
-        });
-        let mut all = Fetched { series: Vec::new(), missing: Vec::new() };
-        for fetched in futures::future::try_join_all(fetches).await? {
-            all.series.extend(fetched.series);
-            all.missing.extend(fetched.missing);
-        }
-        Ok(all)
     }
 
     /// Evaluates, off the async threads if that may take a while, and stops if the caller is gone.
@@ -694,7 +625,7 @@ fn cost_of(expr: &Expr, params: &EvalParams, source: &Prefetched) -> u64 {
 }
 
 /// Names the limit, which Prometheus's words do not.
-fn too_many_samples(error: &impl std::fmt::Display, max: usize) -> QueryError {
+pub(crate) fn too_many_samples(error: &impl std::fmt::Display, max: usize) -> QueryError {
     QueryError::Execution(format!(
         "{error}: the limit is {max} (tenant setting query_samples_max); select fewer series, or a shorter time"
     ))
@@ -756,5 +687,44 @@ fn bytes_of(value: &Value) -> usize {
             samples.iter().map(|sample| size_of_val(sample) + sample.labels.as_encoded().len()).sum()
         }
         Value::Matrix(series) => series.iter().map(|series| series.footprint().bytes).sum(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_model::{MatchOp, Matcher};
+
+    use super::*;
+
+    #[test]
+    fn the_cache_key_has_everything_that_decides_what_is_read() {
+        let tenants = vec![TenantId::new("a").expect("valid")];
+        let request = QueryRequest {
+            asker: Asker { tenants, limits: Limits::default(), is_critical: false, by: String::new() },
+            text: "up".into(),
+            time: QueryTime::Range { start: TimestampMs(0), end: TimestampMs(100), step_ms: 10 },
+            timeout: None,
+            lookback_ms: None,
+            answers: EarlierAnswers::Used,
+            age_max: Duration::ZERO,
+            detail: Detail::Enough,
+            filters: LabelFilters::default(),
+        };
+        let key = |request: &QueryRequest| {
+            cache_key(request, &parse(request).expect("valid"), &params(request).expect("valid"))
+                .expect("cacheable")
+        };
+        let team = Matcher::new("team", MatchOp::Equal, "a").expect("valid");
+        let filters = LabelFilters::default().and_any(&[vec![team]]).expect("one alternative");
+        for other in [
+            QueryRequest { detail: Detail::Everything, ..request.clone() },
+            QueryRequest { filters, ..request.clone() },
+            QueryRequest { lookback_ms: Some(1), ..request.clone() },
+            QueryRequest { age_max: Duration::from_secs(1), ..request.clone() },
+        ] {
+            assert_ne!(key(&other), key(&request), "{other:?}");
+        }
+        let time = QueryTime::Range { start: TimestampMs(50), end: TimestampMs(200), step_ms: 10 };
+        assert_eq!(key(&QueryRequest { time, ..request.clone() }), key(&request));
     }
 }

@@ -9,6 +9,8 @@ mod answers;
 mod cores;
 mod error;
 mod estimate;
+mod fetch;
+mod filters;
 mod frontend;
 mod journal;
 mod line;
@@ -18,6 +20,7 @@ pub mod tenants;
 pub use admission::{Asker, Turn};
 pub use error::QueryError;
 pub use estimate::{Plan, PlannedRead};
+pub use filters::LabelFilters;
 pub use frontend::{
     Detail, EarlierAnswers, FetchError, Fetched, Frontend, QueryAnswer, QueryRequest, QueryTime,
     QueryTimings, SeriesSource, Settings, Within,

@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod isolation;
 pub(crate) mod keys;
+pub(crate) mod label_filters;
 pub(crate) mod node_tls;
 pub(crate) mod senders;
 pub(crate) mod sign_in;

@@ -13,5 +13,6 @@ pub(crate) mod hostile;
 pub(crate) mod queries;
 pub(crate) mod query_api;
 pub(crate) mod remote_write2;
+pub(crate) mod results_cache;
 pub(crate) mod road;
 pub(crate) mod traces;

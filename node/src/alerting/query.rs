@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use saturn_model::{TenantId, TimestampMs};
 use saturn_query_frontend::{
-    Asker, Detail, EarlierAnswers, QueryAnswer, QueryError, QueryRequest, QueryTime,
+    Asker, Detail, EarlierAnswers, LabelFilters, QueryAnswer, QueryError, QueryRequest, QueryTime,
 };
 use saturn_ruler::rules::Answer;
 
@@ -44,6 +44,7 @@ pub(super) async fn query_at(
         answers: EarlierAnswers::Used,
         age_max,
         detail: Detail::Enough,
+        filters: LabelFilters::default(),
     };
     match serving.frontend.query(request).await {
         Ok(QueryAnswer { value, missing, .. }) if missing.is_empty() => Answer::Complete(value),

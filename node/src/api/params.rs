@@ -8,11 +8,18 @@ use axum::extract::{FromRequest, Request};
 use axum::http::header::CONTENT_TYPE;
 use saturn_model::{Matcher, TimestampMs};
 use saturn_promql::{parse_duration, parse_selector};
+use saturn_proto::senders::isolation::reject_filters;
+use saturn_query_frontend::LabelFilters;
 
 use super::error::ApiError;
+use super::filters::{self, Filtering};
 
 /// All parameters in the order in which they came.
-pub(crate) struct Params(Vec<(String, String)>);
+pub(crate) struct Params {
+    pairs: Vec<(String, String)>,
+    /// How many of them are from the URL. The others are from the form.
+    in_url: usize,
+}
 
 impl<S: Send + Sync> FromRequest<S> for Params {
     type Rejection = ApiError;
@@ -21,6 +28,7 @@ impl<S: Send + Sync> FromRequest<S> for Params {
         let query = request.uri().query().unwrap_or_default();
         let mut pairs: Vec<(String, String)> =
             form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+        let (in_url, filtering) = (pairs.len(), request.extensions().get::<Filtering>().copied());
         let content_type = request.headers().get(CONTENT_TYPE).and_then(|v| v.to_str().ok());
         if content_type.is_some_and(|t| t.starts_with("application/x-www-form-urlencoded")) {
             let body = Bytes::from_request(request, state).await;
@@ -28,13 +36,17 @@ impl<S: Send + Sync> FromRequest<S> for Params {
                 body.map_err(|e| ApiError::bad_data(format!("cannot read the form parameters: {e}")))?;
             pairs.extend(form_urlencoded::parse(&body).into_owned());
         }
-        Ok(Self(pairs))
+        if filtering == Some(Filtering::Rejected) {
+            reject_filters(pairs.iter().map(|(name, _)| name))?;
+        }
+        Ok(Self { pairs, in_url })
     }
 }
 
 impl FromIterator<(String, String)> for Params {
     fn from_iter<T: IntoIterator<Item = (String, String)>>(pairs: T) -> Self {
-        Self(pairs.into_iter().collect())
+        let pairs: Vec<_> = pairs.into_iter().collect();
+        Self { in_url: pairs.len(), pairs }
     }
 }
 
@@ -46,12 +58,12 @@ impl Params {
 
     /// All names and values.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+        self.pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// All values of `name`.
     pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.0.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())
+        self.pairs.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())
     }
 
     /// A time, if given.
@@ -98,10 +110,21 @@ impl Params {
         Ok(Some(limit).filter(|limit| *limit > 0))
     }
 
-    /// The selectors in `match[]`, one list of matchers each.
+    /// The label filters. Those in the form can only narrow those in the URL, which a proxy may have set.
+    pub(crate) fn filters(&self) -> Result<LabelFilters, ApiError> {
+        let (in_url, in_form) = self.pairs.split_at(self.in_url);
+        filters::narrow(filters::narrow(LabelFilters::default(), in_url)?, in_form)
+    }
+
+    /// The selectors in `match[]` with the label filters applied, one list of matchers each.
     pub(crate) fn selectors(&self) -> Result<Vec<Vec<Matcher>>, ApiError> {
-        let parse = |text| parse_selector(text).map_err(|e| ApiError::parameter("match[]", &e.to_string()));
-        self.all("match[]").map(parse).collect()
+        let (filters, mut selectors) = (self.filters()?, Vec::new());
+        for text in self.all("match[]") {
+            let selector =
+                parse_selector(text).map_err(|e| ApiError::parameter("match[]", &e.to_string()))?;
+            selectors.extend(filters.apply(&selector));
+        }
+        Ok(selectors)
     }
 }
 

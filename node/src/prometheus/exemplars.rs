@@ -32,7 +32,7 @@ pub(crate) async fn query(
     let expr = parse_with_limits(params.get("query").unwrap_or_default(), &limits);
     // Here, Prometheus does not name the parameter.
     let expr = expr.map_err(|e| ApiError::bad_data(e.to_string()))?;
-    let mut selectors = expr.selectors();
+    let (filters, mut selectors) = (params.filters()?, expr.selectors());
     selectors.dedup();
     if selectors.is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
@@ -41,9 +41,9 @@ pub(crate) async fn query(
     let (_turn, budget) = (frontend.turn(&asker(&tenant)).await?, frontend.budget(&tenant.limits));
     let mut found: BTreeMap<Labels, BTreeSet<Exemplar>> = BTreeMap::new();
     let mut unanswered = BTreeSet::new();
+    let selectors: Vec<_> = selectors.into_iter().flat_map(|selector| filters.apply(selector)).collect();
     for matchers in selectors {
-        let selection =
-            Selection { tenant: tenant.id.clone(), matchers: matchers.to_vec(), start, end, windows: None };
+        let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
         let answer = coordinator.exemplars(&selection, &budget).await;
         let answer = answer.map_err(ApiError::from)?;
         unanswered.extend(missing(&params, &answer.completeness, tenant.read.len())?);

@@ -10,6 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use saturn_cluster::{PeerAnswer, PeerQuery};
 use saturn_model::TenantId;
 use saturn_proto::peer;
+use saturn_proto::senders::isolation::is_filter;
 use saturn_query_frontend::Within;
 use saturn_replication::Moment;
 use tokio::sync::mpsc;
@@ -40,6 +41,10 @@ pub(super) async fn range(
 /// The answer of the node where the query belongs, if that is another one and it has an answer.
 async fn answer(queries: &Queries, tenants: &Tenants, params: &Params) -> Option<Response> {
     if ABOUT_COSTS.iter().any(|name| params.get(name).is_some()) {
+        return None;
+    }
+    // The other node may run version 0.2.0, which ignores label filters.
+    if params.pairs().any(|(name, _)| is_filter(name)) {
         return None;
     }
     let serving = queries.now.serving().ok()?;
@@ -92,7 +97,7 @@ async fn answer_part(queries: &Queries, part: &[u8]) -> Option<PeerAnswer> {
     let (budget, moment) = (serving.frontend.budget(limits), Moment::default());
     let within = Within { budget: &budget, moment: Some(&moment), age_max: part.age_max };
     let groups = serving.source.aggregate_here(&part, within).await.ok()??;
-    parts::answer(&moment, &groups)
+    parts::answer(&part, &moment, &groups)
 }
 
 /// `None`: the other node may do better.

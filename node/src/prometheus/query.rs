@@ -71,6 +71,7 @@ fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Result<QueryR
             _ => EarlierAnswers::Ignored,
         },
         age_max: Duration::ZERO,
+        filters: params.filters()?,
         detail: match params.get("max_source_resolution") {
             None | Some("auto") => Detail::Enough,
             Some(_) => match params.duration_ms("max_source_resolution")? {
@@ -213,7 +214,7 @@ pub(super) fn selections(
     let mut selectors = params.selectors()?;
     if selectors.is_empty() {
         match unselected {
-            Unselected::Everything => selectors.push(Vec::new()),
+            Unselected::Everything => selectors.extend(params.filters()?.apply(&[])),
             Unselected::Refused => return Err(ApiError::bad_data("no match[] parameter provided")),
         }
     }

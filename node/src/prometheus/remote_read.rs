@@ -9,7 +9,7 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use prost::Message as _;
 use saturn_cluster::Coordinator;
-use saturn_model::{OverBudget, SampleBudget, Selection, SeriesColumns, TimestampMs, Windows};
+use saturn_model::{Matcher, OverBudget, SampleBudget, Selection, SeriesColumns, TimestampMs, Windows};
 use saturn_proto::prometheus::histogram::PbHistogram;
 use saturn_proto::prometheus::histogram_chunks::histogram_chunks;
 use saturn_proto::prometheus::remote_read::{
@@ -23,6 +23,7 @@ use super::Queries;
 use crate::access::door::read_body;
 use crate::access::tenant::{Tenant, asker};
 use crate::api::error::ApiError;
+use crate::api::params::Params;
 use crate::life::Serving;
 use crate::read_path::{describe_missing, describe_unread};
 
@@ -54,17 +55,26 @@ pub(crate) async fn read(
             })?
         }
     };
-    let takes_part =
-        parameters.is_some_and(|text| text.split('&').any(|pair| pair == "partial_response=true"));
+    let params: Params =
+        form_urlencoded::parse(parameters.unwrap_or_default().as_bytes()).into_owned().collect();
+    let (filters, takes_part) = (params.filters()?, params.get("partial_response") == Some("true"));
     let mut results = Vec::with_capacity(request.queries.len());
     let (_turn, budget) = (frontend.turn(&asker(&tenant)).await?, frontend.budget(&tenant.limits));
     for query in &request.queries {
-        let (series, missing) = select(coordinator, &tenant, query, &budget).await?;
-        // The protocol has no place for warnings: an incomplete answer is an error, unless the client has asked for one.
-        if let Some(text) = missing.filter(|_| !takes_part) {
-            return Err(ApiError::unavailable(text));
+        let matchers = query.matchers.iter().map(|m| m.to_matcher()).collect::<Result<Vec<_>, _>>();
+        let matchers = matchers.map_err(|e| ApiError::bad_data(e.to_string()))?;
+        let mut all = Vec::new();
+        for matchers in filters.apply(&matchers).collect::<Vec<_>>() {
+            let (series, missing) = select(coordinator, &tenant, query, matchers, &budget).await?;
+            // The protocol has no place for warnings: an incomplete answer is an error, unless the client has asked for one.
+            if let Some(text) = missing.filter(|_| !takes_part) {
+                return Err(ApiError::unavailable(text));
+            }
+            all.extend(series);
         }
-        results.push(series);
+        all.sort_by(|a, b| a.labels.cmp(&b.labels));
+        all.dedup_by(|a, b| a.labels == b.labels);
+        results.push(all);
     }
     Ok(if form == STREAMED_XOR_CHUNKS { streamed(results, budget) } else { sampled(&results) })
 }
@@ -74,13 +84,13 @@ async fn select(
     coordinator: &Coordinator,
     tenant: &saturn_replication::Tenant,
     query: &Query,
+    matchers: Vec<Matcher>,
     budget: &Arc<SampleBudget>,
 ) -> Result<(Vec<SeriesColumns>, Option<String>), ApiError> {
-    let matchers = query.matchers.iter().map(|m| m.to_matcher()).collect::<Result<_, _>>();
     let (first_ms, last_ms) = (query.start_timestamp_ms, query.end_timestamp_ms);
     let selection = Selection {
         tenant: tenant.id.clone(),
-        matchers: matchers.map_err(|e| ApiError::bad_data(e.to_string()))?,
+        matchers,
         start: TimestampMs(first_ms),
         end: TimestampMs(last_ms),
         windows: Some(Windows::of_each_sample(first_ms, last_ms)),

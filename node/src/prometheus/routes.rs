@@ -16,6 +16,7 @@ use crate::api::error::ApiError;
 use crate::api::small;
 use crate::quotas::{Bill, Good, Quotas};
 
+/// The endpoints that apply label filters.
 pub(crate) fn routes(queries: Queries) -> Router {
     let reading = Router::new()
         .route("/api/v1/query", get(query::instant).post(query::instant))
@@ -38,8 +39,6 @@ pub(crate) fn routes(queries: Queries) -> Router {
             "/api/v1/cardinality/label_values",
             get(cardinality::label_values).post(cardinality::label_values),
         )
-        .route("/api/v1/cardinality/metrics", get(cardinality::metrics))
-        .route("/api/v1/cardinality/unused", get(cardinality::unused))
         .route("/federate", get(federate::federate));
     // Remote-read reads its body itself, and has its own compression.
     let remote_read = post(remote_read::read).layer(DefaultBodyLimit::disable());
@@ -49,6 +48,16 @@ pub(crate) fn routes(queries: Queries) -> Router {
         .route("/api/v1/format_query", get(query::format).post(query::format))
         .route("/api/v1/parse_query", get(query::parse).post(query::parse));
     reading.merge(small(texts)).with_state(queries)
+}
+
+/// Reports on a whole tenant, such as its rejected series, which label filters cannot restrict.
+pub(crate) fn reports(queries: Queries) -> Router {
+    let routes = Router::new()
+        .route("/api/v1/cardinality/metrics", get(cardinality::metrics))
+        .route("/api/v1/cardinality/unused", get(cardinality::unused));
+    small(routes)
+        .layer(middleware::from_fn_with_state(Arc::clone(&queries.quotas), count))
+        .with_state(queries)
 }
 
 /// Lets a request through that reads, unless its tenants or its key have sent too many.

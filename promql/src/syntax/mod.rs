@@ -16,4 +16,4 @@ mod token;
 #[cfg(test)]
 mod tests;
 
-pub use parser::{parse, parse_selector, parse_with_limits};
+pub use parser::{parse, parse_label_filter, parse_selector, parse_with_limits};

@@ -15,7 +15,7 @@ use crate::limits::ParseLimits;
 use crate::span::Span;
 use crate::syntax::ast::{
     Aggregate, AggregateOp, Binary, BinaryOp, Call, Cardinality, Expr, ExprKind, Grouping, NumberLiteral,
-    UnaryOp, VectorMatching,
+    UnaryOp, VectorMatching, VectorSelector,
 };
 use crate::syntax::check::{check, check_selector};
 use crate::syntax::lexer::lex;
@@ -45,13 +45,23 @@ pub fn parse_with_limits(query: &str, limits: &ParseLimits) -> Result<Expr, Pars
 
 /// Parses a series selector, as in the API's `match[]`. At least one matcher must refuse the empty value.
 pub fn parse_selector(text: &str) -> Result<Vec<Matcher>, ParseError> {
+    let (selector, span) = lone_selector(text)?;
+    check_selector(&selector, span, text)?;
+    Ok(selector.matchers)
+}
+
+/// Parses a selector that narrows other selectors. All of its matchers may accept the empty value, as in `{env!="dev"}`.
+pub fn parse_label_filter(text: &str) -> Result<Vec<Matcher>, ParseError> {
+    Ok(lone_selector(text)?.0.matchers)
+}
+
+fn lone_selector(text: &str) -> Parsed<(VectorSelector, Span)> {
     let mut parser = Parser::new(text, &ParseLimits::default())?;
-    let (selector, span) = parser.vector_selector()?;
+    let selector = parser.vector_selector()?;
     if parser.peek() != &TokenKind::EndOfInput {
         return Err(parser.unexpected("", ""));
     }
-    check_selector(&selector, span, text)?;
-    Ok(selector.matchers)
+    Ok(selector)
 }
 
 pub(super) struct Parser<'a> {

@@ -83,7 +83,7 @@ pub(crate) async fn tsdb(
     };
     let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
     let _turn = frontend.turn(&asker(&tenant)).await?;
-    let counted = CountedSeries::default();
+    let counted = CountedSeries { matchers: filtered(&params, &[])?, ..CountedSeries::default() };
     let answer = coordinator.cardinality(&tenant.id, &counted, limit.max(LISTED_MIN)).await?;
     let missing = missing(&params, &answer.completeness, tenant.read.len())?;
     Ok(success_of(&status(answer.value, limit), &Warnings { missing, ..Warnings::default() }))
@@ -221,10 +221,21 @@ async fn count(
     }
 }
 
-/// The matchers of `selector`, if it is given.
+/// The matchers of `selector`, if it is given, and of the label filters.
 fn selector(params: &Params) -> Result<Vec<Matcher>, ApiError> {
-    let Some(text) = params.get("selector") else { return Ok(Vec::new()) };
-    saturn_promql::parse_selector(text).map_err(|error| ApiError::parameter("selector", &error.to_string()))
+    let selector = params.get("selector").map(saturn_promql::parse_selector).transpose();
+    filtered(
+        params,
+        &selector.map_err(|error| ApiError::parameter("selector", &error.to_string()))?.unwrap_or_default(),
+    )
+}
+
+/// Applies the label filters to a selector. The counts of several alternatives cannot be added up, because they may overlap.
+fn filtered(params: &Params, selector: &[Matcher]) -> Result<Vec<Matcher>, ApiError> {
+    let alternatives: Vec<_> = params.filters()?.apply(selector).collect();
+    let [matchers] = <[_; 1]>::try_from(alternatives)
+        .map_err(|_| ApiError::parameter("extra_filters[]", "this endpoint takes only one filter"))?;
+    Ok(matchers)
 }
 
 fn mimir_limit(params: &Params) -> Result<usize, ApiError> {

@@ -1,10 +1,10 @@
 //! `/api/v1/metadata`: what senders said about a tenant's metrics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use axum::extract::State;
 use axum::response::Response;
-use saturn_model::MetricMetadata;
+use saturn_model::{METRIC_NAME, MetricMetadata, Selection, TimestampMs};
 use saturn_replication::ListBounds;
 use serde::Serialize;
 
@@ -15,6 +15,9 @@ use crate::api::params::Params;
 use crate::life::Serving;
 use crate::prometheus::Queries;
 use crate::prometheus::query::missing;
+
+/// The endings that the series of a metric family can have.
+const SUFFIXES: [&str; 8] = ["", "_total", "_bucket", "_sum", "_count", "_gsum", "_gcount", "_info"];
 
 /// What one sender said.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -35,12 +38,31 @@ pub(crate) async fn metadata(
     let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
     let (_turn, budget) = (frontend.turn(&asker(&tenant)).await?, frontend.budget(&tenant.limits));
     let limit = limit.unwrap_or(usize::MAX);
-    let bounds = ListBounds { limit, budget: &budget };
-    let answer = coordinator.metadata(&tenant.id, params.get("metric"), bounds).await;
-    let answer = answer.map_err(ApiError::from)?;
-    let missing = missing(&params, &answer.completeness, tenant.read.len())?;
-    let metrics = by_metric(answer.value.items, limit, per_metric.unwrap_or(usize::MAX));
-    Ok(success_of(&metrics, &Warnings { missing, ..Warnings::default() }))
+    let filters = params.filters()?;
+    // With label filters, the limit applies to the visible metrics.
+    let bounds =
+        ListBounds { limit: if filters.is_unrestricted() { limit } else { usize::MAX }, budget: &budget };
+    let answer = coordinator.metadata(&tenant.id, params.get("metric"), bounds).await?;
+    let mut unanswered = missing(&params, &answer.completeness, tenant.read.len())?;
+    let mut all = answer.value.items;
+    if !filters.is_unrestricted() {
+        let mut visible = HashSet::new();
+        for matchers in filters.apply(&[]).collect::<Vec<_>>() {
+            let (start, end) = (TimestampMs(0), TimestampMs(i64::MAX));
+            let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
+            let bounds = ListBounds { limit: usize::MAX, budget: &budget };
+            let names = coordinator.label_values(&selection, METRIC_NAME, bounds).await?;
+            unanswered.extend(missing(&params, &names.completeness, tenant.read.len())?);
+            visible.extend(names.value.items);
+        }
+        all.retain(|family| {
+            SUFFIXES.iter().any(|suffix| visible.contains(&format!("{}{suffix}", family.metric)))
+        });
+        unanswered.sort();
+        unanswered.dedup();
+    }
+    let metrics = by_metric(all, limit, per_metric.unwrap_or(usize::MAX));
+    Ok(success_of(&metrics, &Warnings { missing: unanswered, ..Warnings::default() }))
 }
 
 /// A limit. As in Prometheus, a negative one is none.

@@ -1,0 +1,141 @@
+//! Fetches the data of a query: each selector for each of its tenants and label filters.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use saturn_model::{Selection, SeriesColumns, TenantId};
+use saturn_promql::ast::Expr;
+use saturn_promql::{DataRequest, EvalParams, PartialGroups, SelectorRequest, data_requests};
+use tracing::{Instrument as _, info_span};
+
+use crate::frontend::{
+    FetchError, Fetched, Frontend, Prefetched, QueryRequest, SeriesSource, Within, too_many_samples,
+};
+use crate::{QueryError, tenants};
+
+/// What was found for one request.
+enum Found {
+    Series(Fetched),
+    Groups(PartialGroups),
+}
+
+/// The reads that one selector of a query needs.
+pub(crate) fn selections(query: &QueryRequest, selector: &SelectorRequest) -> Vec<Selection> {
+    let SelectorRequest { matchers, start, end, hints } = selector;
+    let mut selections = Vec::new();
+    for matchers in query.filters.apply(matchers) {
+        let (tenants, matchers) = tenants::chosen(&query.asker.tenants, &matchers);
+        selections.extend(tenants.into_iter().map(|tenant: &TenantId| Selection {
+            tenant: tenant.clone(),
+            matchers: matchers.clone(),
+            start: *start,
+            end: *end,
+            windows: query.detail.windows(*hints),
+        }));
+    }
+    selections
+}
+
+impl<S: SeriesSource> Frontend<S> {
+    /// Fetches everything that the evaluation will ask for, all selectors at once.
+    pub(crate) async fn fetch(
+        &self,
+        query: &QueryRequest,
+        (expr, params): (&Expr, &EvalParams),
+        moment: Option<&S::Moment>,
+    ) -> Result<(Prefetched, Vec<String>), QueryError> {
+        let requests = data_requests(expr, params);
+        let budget = self.budget(&query.asker.limits);
+        let fetches = requests.iter().map(|request| {
+            let SelectorRequest { matchers, start, end, .. } = request.selector();
+            let span = info_span!("read", selector = ?matchers, seconds = (end.0 - start.0) / 1000);
+            let within = Within { budget: &budget, moment, age_max: query.age_max };
+            self.fetch_one(query, request, within).instrument(span)
+        });
+        let mut prefetched =
+            Prefetched { _budget: Arc::clone(&budget), series: Vec::new(), aggregates: Vec::new() };
+        let mut missing = Vec::new();
+        let mut samples = 0;
+        // The first that fails ends the others.
+        let all = futures::future::try_join_all(fetches).await.map_err(|e| match e {
+            FetchError::TooManySamples => too_many_samples(&e, query.asker.limits.query_samples_max),
+            FetchError::TooLarge(_) => QueryError::Execution(e.to_string()),
+            FetchError::OutOfMemory(e) => QueryError::OutOfMemory(e),
+            FetchError::Unavailable(text) => QueryError::Unavailable(text),
+        })?;
+        for (request, found) in requests.into_iter().zip(all) {
+            match (found, request) {
+                (Found::Groups(groups), DataRequest::Aggregate(aggregate)) => {
+                    self.metrics.aggregated_selectors.inc();
+                    prefetched.aggregates.push((*aggregate, Arc::new(groups)));
+                }
+                (Found::Series(fetched), request) => {
+                    samples += fetched.series.iter().map(SeriesColumns::weight).sum::<usize>();
+                    missing.extend(fetched.missing);
+                    prefetched.series.push((request.selector().clone(), fetched.series.into()));
+                }
+                (Found::Groups(_), DataRequest::Series(_)) => {}
+            }
+        }
+        self.metrics.fetched_samples.inc_by(samples as u64);
+        missing.sort();
+        missing.dedup();
+        Ok((prefetched, missing))
+    }
+
+    /// Fetches an aggregation as a whole if the source supports that, otherwise the series.
+    async fn fetch_one(
+        &self,
+        query: &QueryRequest,
+        request: &DataRequest,
+        within: Within<'_, S::Moment>,
+    ) -> Result<Found, FetchError> {
+        let series_max = query.asker.limits.query_series_max;
+        let selection = match <[Selection; 1]>::try_from(selections(query, request.selector())) {
+            Ok([selection]) if query.asker.tenants.len() == 1 => selection,
+            Ok(one) => return self.fetch_union(query, one.into(), within).await.map(Found::Series),
+            Err(several) => return self.fetch_union(query, several, within).await.map(Found::Series),
+        };
+        if let DataRequest::Aggregate(aggregate) = request
+            && let Some(groups) =
+                self.source.aggregate(selection.clone(), aggregate, series_max, within).await?
+        {
+            return Ok(Found::Groups(groups));
+        }
+        self.source.select(selection, series_max, within).await.map(Found::Series)
+    }
+
+    /// Fetches the series of several selections, each series once. In a query over several tenants, a label names the tenant.
+    async fn fetch_union(
+        &self,
+        query: &QueryRequest,
+        selections: Vec<Selection>,
+        within: Within<'_, S::Moment>,
+    ) -> Result<Fetched, FetchError> {
+        let series_max = query.asker.limits.query_series_max;
+        let fetches = selections.into_iter().map(async |selection| -> Result<_, FetchError> {
+            Ok((selection.tenant.clone(), self.source.select(selection, series_max, within).await?))
+        });
+        let mut by_tenant: BTreeMap<TenantId, Vec<SeriesColumns>> = BTreeMap::new();
+        let mut all = Fetched::default();
+        for (tenant, fetched) in futures::future::try_join_all(fetches).await? {
+            by_tenant.entry(tenant).or_default().extend(fetched.series);
+            all.missing.extend(fetched.missing);
+        }
+        for (tenant, mut series) in by_tenant {
+            series.sort_by(|a, b| a.labels.cmp(&b.labels));
+            series.dedup_by(|a, b| a.labels == b.labels);
+            if series.len() > series_max {
+                return Err(FetchError::TooLarge(format!(
+                    "the selection matches {} series, over the limit of {series_max} (tenant setting query_series_max)",
+                    series.len()
+                )));
+            }
+            if query.asker.tenants.len() > 1 {
+                series.iter_mut().for_each(|series| series.labels = tenants::marked(&series.labels, &tenant));
+            }
+            all.series.extend(series);
+        }
+        Ok(all)
+    }
+}
