@@ -289,6 +289,18 @@ impl Api {
         self.parsed(self.open(request.header(AUTHORIZATION, &self.authorization)).await?)
     }
 
+    /// Starts an operation that takes the cluster's secret and has no result, and waits for its end.
+    pub(crate) async fn trigger(&self, path: &str, timeout: Duration) -> anyhow::Result<()> {
+        let request =
+            self.http.post(self.url(path)).timeout(timeout).header(AUTHORIZATION, &self.authorization);
+        let (status, _, text) = self.send(request).await?;
+        if status == StatusCode::NO_CONTENT {
+            return Ok(());
+        }
+        let text = serde_json::from_str::<Envelope>(&text).map_or(text, |envelope| envelope.error);
+        Err(Refused { status, text: explained(status, text.trim().to_owned()) }.into())
+    }
+
     /// Gets a report that takes the cluster's secret.
     pub(crate) async fn report_to_operator<T: DeserializeOwned>(
         &self,
@@ -361,6 +373,8 @@ fn without_password(address: &str) -> String {
 fn explained(status: StatusCode, mut text: String) -> String {
     if status == StatusCode::UNAUTHORIZED {
         text.push_str(" (--secret-file, --key-file, or --user with --password-file)");
+    } else if text == "admin APIs disabled" {
+        text.push_str(": start the node with --web.enable-admin-api");
     }
     text
 }

@@ -30,7 +30,7 @@ use saturn_proto::report::ReloadReport;
 use crate::access::{audit, certificate, key};
 use crate::alerting::{alerts, rules};
 use crate::api::{Api, Login};
-use crate::cluster::{archive, clock, doctor, ring, shard, storage};
+use crate::cluster::{archive, clock, doctor, maintenance, ring, shard, storage};
 use crate::profile::Profile;
 use crate::query::series;
 use crate::tenant::metrics;
@@ -118,6 +118,10 @@ enum Command {
     Doctor,
     /// Compare the shards on the node at --address with their other replicas, and copy missing samples to it.
     Repair(shard::Repair),
+    /// Write the samples in the memory of the node at --address to disk.
+    Flush(maintenance::Maintenance),
+    /// Apply retention and run all due compactions on the node at --address now.
+    Compact(maintenance::Maintenance),
     /// Have the node at --address read its settings again.
     Reload,
     /// Confirm clocks that jumped.
@@ -232,6 +236,8 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Key(command) => key::run(&api?, &command, cli.output).await,
         Command::Doctor => doctor::run(&api?, cli.output).await,
         Command::Repair(args) => shard::repair(&api?, &args, cli.output).await,
+        Command::Flush(args) => maintenance::run(&api?, "flush", &args, cli.output).await,
+        Command::Compact(args) => maintenance::run(&api?, "compact", &args, cli.output).await,
         Command::Reload => reload(&api?, cli.output).await,
         Command::Clock(command) => clock::run(&api?, &command, cli.output).await,
         Command::Certificate(command) => certificate::run(&command, cli.output),
@@ -264,6 +270,7 @@ async fn reload(api: &Api, output: Output) -> anyhow::Result<Exit> {
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory as _;
+    use saturn_test_support::interface;
 
     use super::*;
 
@@ -338,6 +345,17 @@ mod tests {
         let head = "<!-- Written by `make reference`. -->\n# Commands of saturnctl\n\n[By task, with examples](../saturnctl.md).\n";
         expect_test::expect_file!["../../docs/reference/saturnctl.md"]
             .assert_eq(&(head.to_owned() + &help("saturnctl", &Cli::command())));
+    }
+
+    #[test]
+    fn the_reference_has_the_public_interface() {
+        use Exit::{Failure, Incomplete, Problem, Refused, Success, TimedOut, Usage};
+        let codes = [Success, Failure, Usage, Problem, Refused, TimedOut, Incomplete];
+        let codes = codes.map(|exit| format!("exit code {}: {exit:?}", exit as u8));
+        interface::check(
+            "saturnctl",
+            interface::of_command("saturnctl", &Cli::command()).into_iter().chain(codes),
+        );
     }
 
     /// A value's name says what to type, and the same name means the same everywhere.

@@ -366,6 +366,16 @@ impl Engine {
         maintenance::maintain(&self.inner.store, now.0)
     }
 
+    /// Runs one round of maintenance now, by the engine's own clock: retention, then all compactions that are due. Blocks.
+    ///
+    /// # Errors
+    /// As [`Engine::maintain`], and `Closed` if the engine closes before the round ends.
+    pub fn compact(&self) -> Result<(), StorageError> {
+        let store = &self.inner.store;
+        maintenance::counted_round(store)?;
+        if store.maintenance_stop.is_stopping() { Err(StorageError::Closed) } else { Ok(()) }
+    }
+
     /// Reads all data on disk and verifies its checksums, no faster than the options allow. Returns the damage;
     /// merges skip damaged windows from then on. Only one runs at a time; a second one waits. Blocks.
     ///

@@ -83,6 +83,8 @@ pub(crate) fn storage(operator: Operator) -> Router {
     let clean = post(storage::clean_tombstones).put(storage::clean_tombstones);
     let routes = Router::new()
         .route("/api/v1/admin/tsdb/clean_tombstones", clean)
+        .route("/api/v1/admin/tsdb/flush", post(storage::flush).put(storage::flush))
+        .route("/api/v1/admin/tsdb/compact", post(storage::compact).put(storage::compact))
         .route("/api/v1/admin/tsdb/scrub", post(storage::scrub).put(storage::scrub))
         .route("/api/v1/admin/tenants/{name}/shards", get(tenants::shards));
     small(routes).with_state(operator)

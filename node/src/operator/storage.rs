@@ -1,11 +1,11 @@
-//! The admin endpoints: Prometheus's for deleting series and freeing their space, and our own for scrubs. They are off
-//! by default.
+//! The admin endpoints for storage: deleting series and freeing their space as in Prometheus, flushes, compactions and scrubs. They
+//! are off by default.
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use saturn_model::{Selection, TimestampMs};
-use saturn_storage::Damage;
+use saturn_storage::{Damage, Engine, StorageError};
 use serde_json::json;
 
 use super::Operator;
@@ -49,16 +49,36 @@ pub(crate) async fn clean_tombstones(State(operator): State<Operator>) -> Result
     )))
 }
 
+/// `POST /api/v1/admin/tsdb/flush`: writes the samples in this node's memory to disk, and responds when that is done.
+pub(crate) async fn flush(State(operator): State<Operator>) -> Result<StatusCode, ApiError> {
+    run_blocking(&operator, "flush", Engine::flush).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// `POST /api/v1/admin/tsdb/compact`: runs one round of retention and compaction on this node, and responds when it ends.
+pub(crate) async fn compact(State(operator): State<Operator>) -> Result<StatusCode, ApiError> {
+    // Only a node that serves has the cluster's retention settings.
+    operator.now.serving()?;
+    run_blocking(&operator, "compaction", Engine::compact).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Runs an operation of the storage engine off the async threads. It continues if the client disconnects.
+async fn run_blocking<T: Send + 'static>(
+    operator: &Operator,
+    name: &str,
+    operation: fn(&Engine) -> Result<T, StorageError>,
+) -> Result<T, ApiError> {
+    let engine = operator.now.engine()?;
+    match tokio::task::spawn_blocking(move || operation(&engine)).await {
+        Ok(Ok(outcome)) => Ok(outcome),
+        Ok(Err(error)) => Err(ApiError::unavailable(format!("the {name} failed: {error}"))),
+        Err(error) => Err(ApiError::internal(format!("the {name} failed: {error}"))),
+    }
+}
+
 /// `POST /api/v1/admin/tsdb/scrub`: verifies the checksums of all data on this node's disk, and answers with the
 /// damage found.
 pub(crate) async fn scrub(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    let engine = operator.now.engine()?;
-    let scrubbed = tokio::task::spawn_blocking(move || engine.scrub()).await;
-    let report = match scrubbed {
-        Ok(Ok(report)) => report,
-        Ok(Err(error)) => return Err(ApiError::unavailable(format!("the scrub failed: {error}"))),
-        Err(error) => return Err(ApiError::internal(format!("the scrub failed: {error}"))),
-    };
+    let report = run_blocking(&operator, "scrub", Engine::scrub).await?;
     let damage = |damage: &Damage| {
         json!({
             "file": damage.file, "shard": damage.shard.map(|shard| shard.0), "segment": damage.segment,

@@ -1,6 +1,6 @@
 //! Maintenance: removes idle series from memory, and runs retention and merges, at its own interval.
 //!
-//! One thread does this. It works window by window and lets a requested flush go first, because a flush frees
+//! One thread does this, unless an operator asks for a round. It works window by window and lets a requested flush go first, because a flush frees
 //! memory and the log. Damage in one window does not stop the others.
 
 use std::io;
@@ -19,26 +19,35 @@ const GIVE_WAY: Duration = Duration::from_millis(100);
 pub(crate) fn run_guarded(store: &Store) {
     let run = || {
         while !store.maintenance_stop.wait(store.options.maintenance_interval) {
-            let started = Instant::now();
-            match round(store) {
+            match counted_round(store) {
                 Ok(()) => {}
                 // The log has told why.
                 Err(StorageError::Failed { .. } | StorageError::Closed) => return,
-                Err(error) => {
-                    store.metrics.merge_failures.inc();
-                    tracing::error!(
-                        error = &error as &dyn std::error::Error,
-                        "maintenance failed; trying again later"
-                    );
-                }
+                Err(error) => tracing::error!(
+                    error = &error as &dyn std::error::Error,
+                    "maintenance failed; trying again later"
+                ),
             }
-            store.metrics.maintenance_runs.inc();
-            store.metrics.maintenance_duration.observe(started.elapsed().as_secs_f64());
         }
     };
     if std::panic::catch_unwind(AssertUnwindSafe(run)).is_err() {
         store.wal().fail(io::Error::other("the maintenance thread panicked"));
     }
+}
+
+/// One round, for the thread or for `Engine::compact`. Rounds do not overlap: a second one waits.
+pub(crate) fn counted_round(store: &Store) -> Result<(), StorageError> {
+    let _only_one = store.maintaining.lock();
+    let started = Instant::now();
+    let outcome = round(store);
+    match &outcome {
+        Err(StorageError::Failed { .. } | StorageError::Closed) => return outcome,
+        Err(_) => _ = store.metrics.merge_failures.inc(),
+        Ok(()) => {}
+    }
+    store.metrics.maintenance_runs.inc();
+    store.metrics.maintenance_duration.observe(started.elapsed().as_secs_f64());
+    outcome
 }
 
 fn round(store: &Store) -> Result<(), StorageError> {

@@ -37,6 +37,7 @@ pub(crate) struct Metrics {
     pub(crate) merged_bytes: Counter,
     pub(crate) merge_failures: Counter,
     pub(crate) expired_segments: Counter,
+    pub(crate) expired_series: Counter,
     pub(crate) retention_waiting: Gauge,
     pub(crate) maintenance_runs: Counter,
     pub(crate) maintenance_duration: Histogram,
@@ -82,6 +83,7 @@ impl Metrics {
             merged_bytes: Counter::default(),
             merge_failures: Counter::default(),
             expired_segments: Counter::default(),
+            expired_series: Counter::default(),
             retention_waiting: Gauge::default(),
             maintenance_runs: Counter::default(),
             maintenance_duration: Histogram::new(exponential_buckets(0.001, 4.0, 10)),
@@ -102,11 +104,12 @@ impl Metrics {
             "Time until the disk is full at the rate of the last day; infinite if it does not fill, and for a day after a start",
             metrics.disk_until_full.clone(),
         );
-        metrics.register(registry);
+        metrics.register_counters(registry);
+        metrics.register_gauges_and_histograms(registry);
         metrics
     }
 
-    fn register(&self, registry: &mut Registry) {
+    fn register_counters(&self, registry: &mut Registry) {
         let mut counter = |name: &str, help: &str, counter: &Counter| {
             registry.register(format!("saturn_storage_{name}"), help, counter.clone());
         };
@@ -123,6 +126,11 @@ impl Metrics {
         counter(
             "wal_abandoned_log_files",
             "WAL files abandoned after a failed write or fdatasync",
+            &self.wal_abandoned_log_files,
+        );
+        counter(
+            "wal_abandoned_segments",
+            "Deprecated name of saturn_storage_wal_abandoned_log_files_total",
             &self.wal_abandoned_log_files,
         );
         counter("wal_written_bytes", "Bytes written to the WAL", &self.wal_written_bytes);
@@ -143,6 +151,11 @@ impl Metrics {
             "Segments that retention dropped, or left only a few samples of",
             &self.expired_segments,
         );
+        counter(
+            "expired_series",
+            "Deprecated: series that retention removed from a window in which other series keep their samples",
+            &self.expired_series,
+        );
         counter("maintenance_runs", "Rounds of retention and merges", &self.maintenance_runs);
         counter("corrupt_reads", "Reads and merges that found damaged data", &self.corrupt_reads);
         counter(
@@ -152,6 +165,9 @@ impl Metrics {
         );
         counter("scrub_runs", "Completed scrubs of all data on disk", &self.scrub_runs);
         counter("scrub_bytes", "Bytes of rows and pages read by scrubs", &self.scrub_bytes);
+    }
+
+    fn register_gauges_and_histograms(&self, registry: &mut Registry) {
         let mut gauge = |name: &str, help: &str, gauge: &Gauge| {
             registry.register(format!("saturn_storage_{name}"), help, gauge.clone());
         };

@@ -57,6 +57,8 @@ pub(crate) struct Store {
     pub(crate) graveyard: Mutex<Vec<Arc<Segment>>>,
     /// Held by a merge from its choice to its end.
     pub(crate) merging: Mutex<()>,
+    /// Held by a round of maintenance.
+    pub(crate) maintaining: Mutex<()>,
     /// Data that merges skip, because it is damaged or too dense.
     pub(crate) quarantine: Mutex<HashSet<(ShardId, Scope)>>,
     /// Number of samples of dropped shards in tables that others need, since the engine was opened.
@@ -115,6 +117,7 @@ impl Store {
             disk_segments: AtomicU64::new(meta.segments.len() as u64),
             graveyard: Mutex::default(),
             merging: Mutex::default(),
+            maintaining: Mutex::default(),
             quarantine: Mutex::default(),
             dropped: Mutex::default(),
             settled: Mutex::default(),

@@ -131,9 +131,25 @@ fn drop_segments(
     store.failpoint("retention: committed")?;
     let dropped =
         changes.iter().map(|change| (change.removed.len() + change.kept_removed.len()) as u64).sum();
+    store.metrics.expired_series.inc_by(changes.iter().map(series_that_leave_early).sum());
     apply(store, changes);
     store.metrics.expired_segments.inc_by(dropped);
     Ok(dropped)
+}
+
+/// Counts the series of the removed segments whose window keeps the samples of other series.
+fn series_that_leave_early(change: &SegmentChange) -> u64 {
+    let (segments, _) = change.shard.segments_and_tombstones();
+    let removed: BTreeSet<&SegmentKey> = change.removed.iter().collect();
+    let (gone, kept): (Vec<_>, Vec<_>) = segments
+        .iter()
+        .filter(|segment| !segment.is_thinned)
+        .partition(|segment| removed.contains(&segment.key));
+    let windows: BTreeSet<Window> = kept.iter().map(|segment| segment.key.window).collect();
+    gone.iter()
+        .filter(|segment| windows.contains(&segment.key.window))
+        .map(|segment| segment.ordinals.len())
+        .sum()
 }
 
 /// Also returns how many segments must be merged before their samples may go.

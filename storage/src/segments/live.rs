@@ -15,7 +15,7 @@ use saturn_model::ShardId;
 /// How one shard's live data changes.
 #[derive(Debug)]
 pub(crate) struct SegmentChange {
-    shard: Arc<Shard>,
+    pub(crate) shard: Arc<Shard>,
     pub(crate) removed: Vec<SegmentKey>,
     pub(crate) added: Vec<Arc<Segment>>,
     /// Kept samples go with the segments that they are of.

@@ -176,6 +176,7 @@ fn series_that_are_kept_for_other_times_go_without_a_rewrite() {
         past::verify(engine.store());
     }
     assert_eq!(written(), before, "retention writes no sample");
+    assert_eq!(engine.store().metrics.expired_series.get(), 2, "the last series took its window with it");
 }
 
 #[test]

@@ -1,0 +1,32 @@
+//! `saturnctl flush` and `saturnctl compact`: storage maintenance of a running node, without waiting for its timers.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::api::Api;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::Output;
+use crate::time::duration;
+
+#[derive(Args)]
+#[command(after_help = "The node needs --web.enable-admin-api.")]
+pub(crate) struct Maintenance {
+    /// Stop waiting after this time. The node continues its work.
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "1h")]
+    timeout: Duration,
+}
+
+/// `operation` is the last part of the endpoint's path.
+pub(crate) async fn run(
+    api: &Api,
+    operation: &str,
+    args: &Maintenance,
+    output: Output,
+) -> anyhow::Result<Exit> {
+    api.trigger(&format!("/api/v1/admin/tsdb/{operation}"), args.timeout).await?;
+    let report = json!({"operation": operation, "address": api.address()});
+    output.print(&report, |_| format!("{}: {operation} done.\n", api.address()))?;
+    Ok(Exit::Success)
+}
