@@ -46,6 +46,12 @@ pub(crate) enum RingCommand {
         node: String,
         #[command(flatten)]
         waiting: Waiting,
+        /// Deprecated: has no effect, because the command changes nothing.
+        #[arg(long, hide = true)]
+        yes: bool,
+        /// Deprecated: has no effect, because the command changes nothing.
+        #[arg(long, hide = true)]
+        force: bool,
     },
     /// Move all shards away from a node, for example before it is removed.
     Drain {
@@ -158,7 +164,7 @@ pub(crate) async fn run(api: &Api, command: RingCommand, output: Output) -> anyh
         RingCommand::Plan { change } => {
             return changes::show_plan(api, change.map(Change::from), output).await;
         }
-        RingCommand::Join { node, waiting } => return waiting::join(api, &node, &waiting, output).await,
+        RingCommand::Join { node, waiting, .. } => return waiting::join(api, &node, &waiting, output).await,
         RingCommand::Drain { node, how } => (Change::Drain(node), how),
         RingCommand::Undrain { node, how } => (Change::Undrain(node), how),
         RingCommand::Forget { node, how } => (Change::Forget(node), how),

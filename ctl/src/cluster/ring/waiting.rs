@@ -31,6 +31,15 @@ pub(crate) struct Waiting {
     /// Give up --wait after this time: 30m, 2h.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "1d", requires = "wait")]
     timeout: Duration,
+    /// Deprecated: --timeout in seconds. Unlike that, it is accepted without --wait.
+    #[arg(long, value_name = "N", hide = true, conflicts_with = "timeout")]
+    wait_seconds: Option<u64>,
+}
+
+impl Waiting {
+    fn timeout(&self) -> Duration {
+        self.wait_seconds.map_or(self.timeout, Duration::from_secs)
+    }
 }
 
 /// What `--wait` waits for.
@@ -112,7 +121,7 @@ pub(super) async fn until(
     let (started, mut answered) = (Instant::now(), Instant::now());
     let mut progress = Progress::start();
     let (mut most, mut state) = (0, String::new());
-    while started.elapsed() < waiting.timeout {
+    while started.elapsed() < waiting.timeout() {
         match api.report::<RingReport>(STATUS).await {
             Ok(report) => {
                 answered = Instant::now();
@@ -136,7 +145,7 @@ pub(super) async fn until(
         tokio::time::sleep(LOOK_EVERY).await;
     }
     drop(progress);
-    let waited = format_duration(i64::try_from(waiting.timeout.as_millis()).unwrap_or(i64::MAX));
+    let waited = format_duration(i64::try_from(waiting.timeout().as_millis()).unwrap_or(i64::MAX));
     complain(&format!("gave up waiting after {waited} ({state}); the moves go on in the background"));
     Ok(Exit::TimedOut)
 }
