@@ -209,6 +209,7 @@ mod tests {
 
     use clap::CommandFactory as _;
     use regex::Regex;
+    use saturn_test_support::interface;
 
     #[test]
     fn the_reference_has_every_command() {
@@ -223,6 +224,7 @@ mod tests {
                 &format!("\n## {name}\n\n```text\n{}```\n", command.clone().bin_name(&name).render_help());
         }
         expect_test::expect_file!["../../docs/reference/saturn-agent.md"].assert_eq(&page);
+        interface::check("saturn-agent", interface::of_command("saturn-agent", &super::Cli::command()));
     }
 
     #[test]
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_of_the_configuration_has_every_metric() -> anyhow::Result<()> {
+    fn the_reference_has_every_metric() -> anyhow::Result<()> {
         let page = std::fs::read_to_string("../docs/agent/configuration.md")?;
         let (_, table) = page.split_once("## Its own metrics").expect("the section");
         let names = |pattern: &str, text: &str| -> anyhow::Result<BTreeSet<String>> {
@@ -250,6 +252,7 @@ mod tests {
             made.extend(names(named, &std::fs::read_to_string(file?)?)?);
         }
         assert_eq!(names(r"`(\w+)", &listed)?, made);
+        interface::check("agent-metrics", made.iter().map(|name| format!("saturn_agent_{name}")));
         Ok(())
     }
 }

@@ -15,13 +15,14 @@
 //! * `backup.rs`: what an archive needs to know, and what a restored cluster takes back.
 //! * `canary.rs`: whether a sample that was written through one node is found through another.
 //! * [`Clock`]: the time to use when clocks disagree; [`tasks`]: background tasks whose panic ends the node;
-//!   [`steps`]: points at which tests kill a node in the middle of a move.
+//!   [`steps`]: points at which tests kill a node in the middle of a move; [`Intervals`]: periods that tests shorten.
 
 mod backup;
 mod canary;
 pub mod clock;
 mod core;
 mod files;
+mod intervals;
 mod joining;
 mod life;
 mod membership;
@@ -40,6 +41,7 @@ pub mod tasks;
 pub use backup::ClusterSettings;
 pub use clock::Clock;
 pub use core::{Cluster, Force, Refusal};
+pub use intervals::Intervals;
 pub use joining::StartAgain;
 pub use life::Running;
 pub use membership::identity::{DataDir, Role};

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_archive::{ArchiveError, Reader};
 use saturn_cluster::tasks::Task;
-use saturn_cluster::{Clock, Lead};
+use saturn_cluster::{Clock, Intervals, Lead};
 use saturn_model::ShardId;
 use saturn_proto::report::{ArchiveNodeReport, RestoreReport};
 use saturn_ring::ClusterId;
@@ -44,8 +44,6 @@ pub(crate) use shelf::Shelf;
 use stored::{OWNERS, PREFIX, Span, read_index};
 use upload::Shard;
 
-/// Time between two rounds.
-const ROUND_EVERY: Duration = Duration::from_secs(60);
 /// Time between two looks at whether the node serves.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long objects stay that were replaced: so far back goes a restore.
@@ -142,7 +140,7 @@ impl Archiving {
             self.progress.lock().rounds.0 += 1;
             let archived = self.round(&serving).await;
             self.note(archived);
-            if tokio::time::timeout(ROUND_EVERY, self.wanted.notified()).await.is_ok() {
+            if tokio::time::timeout(Intervals::get().archive, self.wanted.notified()).await.is_ok() {
                 // What is in memory is over, too.
                 let engine = serving.engine.clone();
                 let _ = tokio::task::spawn_blocking(move || engine.flush()).await;

@@ -22,20 +22,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use parking_lot::Mutex;
-use saturn_cluster::clock;
+use saturn_cluster::{Intervals, clock};
 
 use crate::StopSignals;
 use inbox::Messages;
 pub(crate) use nodes::die_with_parent_if_child;
-use nodes::{Nodes, Place, RESTART_AFTER};
+use nodes::{Nodes, Place};
 use shop::Shop;
 
 const NODES: u16 = 3;
 const TENANT: &str = "demo";
 /// How often it is noticed that a node died.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// The shop works for so long before it breaks by itself: time to look at it.
-const BREAKS_AFTER: Duration = Duration::from_secs(60);
 
 /// What the user asked for.
 pub(crate) struct Options {
@@ -85,6 +83,7 @@ struct Stage {
 /// Runs the demo until Ctrl-C.
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let mut stop_asked = StopSignals::install();
+    Intervals::load()?;
     let temporary;
     let dir: &Path = match &options.keep {
         Some(dir) => {
@@ -181,7 +180,7 @@ async fn play(stage: &Stage, door: SocketAddr, dir: &Path, is_new: bool) -> anyh
         return error;
     }
     say(&introduction(&stage.nodes.lock(), door));
-    let breaks_at = Instant::now() + BREAKS_AFTER;
+    let breaks_at = Instant::now() + Intervals::get().demo_failure;
     let mut has_broken = false;
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -242,7 +241,7 @@ Ctrl-C stops everything.
 "#,
         ctl = beside("saturnctl"),
         victim = format!("demo-{NODES}"),
-        restart = RESTART_AFTER.as_secs(),
+        restart = Intervals::get().demo_restart.as_secs(),
     )
 }
 

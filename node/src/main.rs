@@ -74,6 +74,7 @@ fn main() -> ExitCode {
         let (log_level, tracer) = process::logging::start(&config)?;
         demo::die_with_parent_if_child();
         saturn_cluster::steps::arm()?;
+        saturn_cluster::Intervals::load()?;
         let outcome = server::serve(
             config,
             (Box::new(read), log_level),

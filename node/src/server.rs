@@ -13,8 +13,8 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use saturn_cluster::tasks::{Task, until_ended, until_true};
 use saturn_cluster::{
-    Clock, Cluster, DataDir, Doors, LocalNode, MovesRate, Options, PeerQuery, Question, Running, Sockets,
-    StartAgain,
+    Clock, Cluster, DataDir, Doors, Intervals, LocalNode, MovesRate, Options, PeerQuery, Question, Running,
+    Sockets, StartAgain,
 };
 use saturn_model::Memory;
 use saturn_query_frontend::{Frontend, Settings as FrontendSettings};
@@ -255,7 +255,11 @@ pub(crate) async fn serve(
 fn engine_options(config: &Config, data: &DataDir, clock: &Arc<Clock>) -> EngineOptions {
     let clock = Arc::clone(clock);
     let clock = StorageClock::new(move || clock.retention_ms());
-    EngineOptions { clock, ..config.storage.engine_options(data.storage_path()) }
+    EngineOptions {
+        clock,
+        maintenance_interval: Intervals::get().maintenance,
+        ..config.storage.engine_options(data.storage_path())
+    }
 }
 
 /// systemd waits until a node is ready before it starts what comes after it.
@@ -599,6 +603,11 @@ mod tests {
         let work = tokio::runtime::Runtime::new().expect("threads");
         let rows =
             work.block_on(http::table(node.endpoints(&config, &reloader, work.handle()).expect("valid")));
+        let routes = rows.lines().flat_map(|row| {
+            let cells: Vec<&str> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
+            cells[2].split(", ").map(|method| format!("{} {method}", cells[1])).collect::<Vec<_>>()
+        });
+        saturn_test_support::interface::check("routes", routes);
         expect_test::expect_file!["../../docs/reference/endpoints.md"].assert_eq(&format!(
             "<!-- Written by `make reference`. -->
 # Endpoints

@@ -149,6 +149,11 @@ impl LostShards {
         let help = "Shards that this node answers no reads for until lost data is copied back from the other \
              replicas";
         registry.register("lost_shards", help, lost_shards.left.clone());
+        registry.register(
+            "lacking_shards",
+            "Deprecated name of saturn_node_lost_shards",
+            lost_shards.left.clone(),
+        );
         lost_shards
     }
 

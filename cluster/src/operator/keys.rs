@@ -13,6 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::clock;
 use crate::core::{Cluster, Refusal};
+use crate::intervals::Intervals;
 use crate::membership::levels::{LEVEL_OF_KEY_SETTINGS, LEVEL_OF_KEYS};
 use crate::metadata::tenants::{LOOK_SOON, present, tell};
 use crate::operator::tenants::check;
@@ -22,8 +23,6 @@ use crate::peers::rpc_auth::is_same;
 const PREFIX: &str = "saturn_";
 /// How long this node may take to hear of a committed change.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
-/// A node that has not heard from most voters for so long is cut off.
-const CUT_OFF_AFTER: Duration = Duration::from_secs(60);
 
 /// A key that was created or got a new secret. This is the only time that the secret is known.
 #[derive(Clone, PartialEq, Eq)]
@@ -66,7 +65,7 @@ impl Cluster {
     pub fn is_cut_off(&self) -> bool {
         let Ok(authority) = self.authority() else { return true };
         let voters = Placement::metadata_voters(&authority.placement.load().members);
-        self.0.neighbours.is_cut_off(&voters, CUT_OFF_AFTER)
+        self.0.neighbours.is_cut_off(&voters, Intervals::get().key_cut_off)
     }
 
     /// Creates a key. `lives`: until it expires.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use saturn_cluster::Intervals;
 use saturn_cluster::{Cluster, tasks};
 use saturn_model::ShardId;
 use saturn_ring::NodeId;
@@ -15,8 +16,6 @@ use super::Alerting;
 use super::owner::Owner;
 use super::questions::Ask;
 
-/// Time between two looks.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
 /// The share of the time for rules that a node may use before it passes shards on.
 const BUSY_MAX: f64 = 0.7;
 /// Voters choose nobody else for 2 seconds after they have heard from their leader.
@@ -57,7 +56,7 @@ impl Alerting {
     pub(super) async fn balance(&self) {
         loop {
             let began = Instant::now();
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(Intervals::get().rule_balancing).await;
             let time = began.elapsed().as_secs_f64() * self.settings.evaluations as f64;
             let worked: Vec<(Arc<Owner>, f64)> = self
                 .owned

@@ -480,7 +480,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "false",
-        help: "Enables the endpoints under /api/v1/admin/tsdb, which delete series and start scrubs.",
+        help: "Enables the endpoints under /api/v1/admin/tsdb, which delete series and start flushes, compactions and scrubs.",
     },
     Setting {
         flag: SHUTDOWN_DELAY,

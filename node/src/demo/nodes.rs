@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use saturn_cluster::Intervals;
 use serde_json::{Value, json};
 use tokio::process::Child;
 
@@ -17,8 +18,6 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Some parts of a new cluster only have a leader after some seconds.
 const CONNECT_WITHIN: Duration = Duration::from_secs(60);
 const STOP_WITHIN: Duration = Duration::from_secs(20);
-/// A node that died stays down for so long: time to see what the others do without it.
-pub(super) const RESTART_AFTER: Duration = Duration::from_secs(30);
 /// Marks a child of the demo, so that it ends with its parent.
 const CHILD_VARIABLE: &str = "SATURN_DEMO_CHILD";
 
@@ -96,7 +95,7 @@ impl Node {
         };
         (self.child, self.died) = (None, Instant::now());
         let Place { id, log, .. } = &self.place;
-        let seconds = RESTART_AFTER.as_secs();
+        let seconds = Intervals::get().demo_restart.as_secs();
         say(&format!(
             "{id} stopped ({status}). It starts again in {seconds} seconds. Its log: {}",
             log.display()
@@ -128,7 +127,7 @@ impl Nodes {
     pub(super) fn look_after(&mut self) -> anyhow::Result<()> {
         for node in &mut self.0 {
             node.notice_death()?;
-            if node.child.is_none() && node.died.elapsed() >= RESTART_AFTER {
+            if node.child.is_none() && node.died.elapsed() >= Intervals::get().demo_restart {
                 node.start()?;
                 say(&format!("{} starts again.", node.place.id));
             }
@@ -148,8 +147,10 @@ impl Nodes {
     /// What a visitor sees of them.
     pub(super) fn state(&self) -> Value {
         let state = |node: &Node| {
-            let down =
-                node.child.is_none().then(|| RESTART_AFTER.saturating_sub(node.died.elapsed()).as_secs());
+            let down = node
+                .child
+                .is_none()
+                .then(|| Intervals::get().demo_restart.saturating_sub(node.died.elapsed()).as_secs());
             json!({"id": node.place.id, "zone": node.place.zone, "startsInSeconds": down})
         };
         self.0.iter().map(state).collect()

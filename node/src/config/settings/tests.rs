@@ -1,6 +1,7 @@
 //! The table is consistent, and in the documentation.
 
 use saturn_ring::{TENANT_SETTINGS, TenantSetting, Tenants};
+use saturn_test_support::interface;
 
 use super::*;
 
@@ -48,6 +49,21 @@ The agent has [its own](../agent/configuration.md), and so have [users and TLS](
 |---|---|---|---|---|
 {of_tenants}"
     ));
+}
+
+#[test]
+fn the_reference_has_the_public_interface() {
+    let mut entries = interface::of_command("saturn", &crate::config::command());
+    entries.extend(interface::of_command("saturn demo", &crate::demo::command()));
+    for setting in SETTINGS {
+        entries.push(format!("saturn ${}", setting.env()));
+        entries.extend(setting.yaml_path().map(|path| format!("YAML {path}")));
+        if let Kind::Choice(words) = setting.kind {
+            entries.extend(words.iter().map(|word| format!("saturn --{}={word}", setting.flag)));
+        }
+    }
+    entries.extend(TENANT_SETTINGS.iter().map(|setting| format!("tenant setting {}", setting.name)));
+    interface::check("saturn", entries);
 }
 
 #[test]

@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use saturn_cluster::Intervals;
 use saturn_cluster::clock::{self, rfc3339};
 use saturn_model::{Labels, Limits, METRIC_NAME, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value, VectorSample};
 use saturn_proto::report::UsageReport;
-use saturn_query_frontend::{Asker, Detail, EarlierAnswers, QueryRequest, QueryTime};
+use saturn_query_frontend::{Asker, Detail, EarlierAnswers, LabelFilters, QueryRequest, QueryTime};
 use saturn_ring::{RETENTION, TenantSetting, Tenants};
 
 use crate::api::error::ApiError;
@@ -44,9 +45,10 @@ pub(crate) async fn keep(ingest: Ingest) {
     let tenant = usage_tenant();
     let mut unwritten: Vec<VectorSample> = Vec::new();
     let mut weighed = (Arc::default(), Instant::now());
+    let interval_ms = i64::try_from(Intervals::get().usage.as_millis()).unwrap_or(MINUTE_MS);
     loop {
         let now_ms = ingest.clock.now_ms();
-        let rest = MINUTE_MS - now_ms.rem_euclid(MINUTE_MS);
+        let rest = interval_ms - now_ms.rem_euclid(interval_ms);
         tokio::time::sleep(Duration::from_millis(rest.unsigned_abs())).await;
         let Ok(serving) = ingest.now.serving() else { continue };
         // What may be stored already is sent again as it was, so that nothing counts twice.
@@ -139,6 +141,7 @@ async fn ask(serving: &Serving, text: String, time: QueryTime) -> Result<Value, 
         answers: EarlierAnswers::Used,
         age_max: Duration::ZERO,
         detail: Detail::Enough,
+        filters: LabelFilters::default(),
     };
     let answer = serving.frontend.query(request).await.map_err(|error| error.to_string())?;
     answer.missing.into_iter().next().map_or(Ok(answer.value), Err)

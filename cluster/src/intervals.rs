@@ -1,0 +1,97 @@
+//! The periods of a node's background work. Test builds can shorten them, so that black-box tests do not wait for minutes.
+//!
+//! Gossip and Raft timeouts are not among them: tests must meet those as they are in production.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+
+/// Environment variable with milliseconds by name, such as `maintenance=500,archive=1000`.
+const VARIABLE: &str = "SATURN_TEST_INTERVALS";
+
+static CURRENT: OnceLock<Intervals> = OnceLock::new();
+
+/// See the module's description.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Intervals {
+    /// Between two rounds of retention and compaction.
+    pub maintenance: Duration,
+    /// Between two rounds of uploads to the archive.
+    pub archive: Duration,
+    /// Between two records of the tenants' usage.
+    pub usage: Duration,
+    /// A node that has not heard from a majority for this long refuses administration with API keys.
+    pub key_cut_off: Duration,
+    /// Between two checks whether a node should hand rule groups to other nodes.
+    pub rule_balancing: Duration,
+    /// The demo's shop fails by itself after this time.
+    pub demo_failure: Duration,
+    /// The demo restarts a killed node after this time.
+    pub demo_restart: Duration,
+}
+
+impl Intervals {
+    const PRODUCTION: Self = Self {
+        maintenance: Duration::from_secs(60),
+        archive: Duration::from_secs(60),
+        usage: Duration::from_secs(60),
+        key_cut_off: Duration::from_secs(60),
+        rule_balancing: Duration::from_secs(30),
+        demo_failure: Duration::from_secs(60),
+        demo_restart: Duration::from_secs(30),
+    };
+
+    /// The intervals of this process.
+    pub fn get() -> &'static Self {
+        CURRENT.get().unwrap_or(&Self::PRODUCTION)
+    }
+
+    /// Applies the intervals that the environment names, if any. Call it once, before background work starts.
+    ///
+    /// # Errors
+    /// If they are malformed, or if this binary was not built with the tests.
+    pub fn load() -> anyhow::Result<()> {
+        let Ok(text) = std::env::var(VARIABLE) else { return Ok(()) };
+        ensure!(fail::has_failpoints(), "{VARIABLE} is set, but only test builds can change their intervals");
+        let intervals = Self::parse(&text).context(VARIABLE)?;
+        CURRENT.get_or_init(|| intervals);
+        Ok(())
+    }
+
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        let mut intervals = Self::PRODUCTION;
+        for entry in text.split(',') {
+            let (name, ms) =
+                entry.split_once('=').with_context(|| format!("{entry:?} is not NAME=MILLISECONDS"))?;
+            let interval = match name {
+                "maintenance" => &mut intervals.maintenance,
+                "archive" => &mut intervals.archive,
+                "usage" => &mut intervals.usage,
+                "key_cut_off" => &mut intervals.key_cut_off,
+                "rule_balancing" => &mut intervals.rule_balancing,
+                "demo_failure" => &mut intervals.demo_failure,
+                "demo_restart" => &mut intervals.demo_restart,
+                _ => bail!("unknown interval {name:?}"),
+            };
+            *interval =
+                Duration::from_millis(ms.parse::<std::num::NonZeroU64>().context(entry.to_owned())?.get());
+        }
+        Ok(intervals)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_named_intervals_change() {
+        let (usage, archive) = (Duration::from_millis(5), Duration::from_secs(2));
+        let expected = Intervals { usage, archive, ..Intervals::PRODUCTION };
+        assert_eq!(Intervals::parse("usage=5,archive=2000").ok(), Some(expected));
+        for invalid in ["", "usage", "usage=0", "usage=1s", "gossip=5"] {
+            assert!(Intervals::parse(invalid).is_err(), "{invalid}");
+        }
+    }
+}
