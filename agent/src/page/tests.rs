@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use saturn_model::{Histogram, Labels};
 use saturn_proto::rounds::Round;
 use saturn_proto::senders::Value as Sample;
+use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
 use super::layout::{Kept, Layout, Pool, labels_of};
@@ -108,11 +109,10 @@ fn described(round: &Round, at: usize) -> Value {
 }
 
 #[test]
-fn recorded_bodies_are_read_as_prometheus_reads_them() {
-    let path = "../../shared/agent/exposition_cases.json";
-    let cases: Vec<Value> = serde_json::from_str(&std::fs::read_to_string(path).expect(path)).expect("JSON");
-    assert!(cases.len() > 100);
-    for case in &cases {
+fn conformance_bodies_are_read_as_prometheus_reads_them() {
+    let cases = conformance::json("agent/exposition_cases.json");
+    conformance::assert_compared(items(&cases).len(), 1);
+    for case in items(&cases) {
         let ((round, outcome), name) = (parse(case), &case["name"]);
         if let Some(ours) = text(&case["saturn"]).strip_prefix("refuse the scrape: ") {
             assert!(outcome.is_err_and(|error| error.to_string().contains(ours)), "{name}");

@@ -1,8 +1,8 @@
 //! Every protocol in which samples come: recorded cases, real clients, and what happens to them under faults.
 
 mod answers;
-mod cases;
 mod clients;
+#[path = "../../../proto/tests/it/expected.rs"]
 mod expected;
 mod kafka;
 mod owners;

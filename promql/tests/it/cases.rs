@@ -1,16 +1,13 @@
 //! Prometheus's cases for the parser and the printer.
 
 use saturn_promql::parse;
+use saturn_test_support::conformance;
 use serde_json::Value;
 
-use crate::scripts::{report, shared_folder};
+use crate::scripts::report;
 
 fn cases(file: &str) -> Vec<Value> {
-    let Some(folder) = shared_folder() else {
-        return Vec::new();
-    };
-    let text = std::fs::read_to_string(folder.join(file)).expect("the cases can be read");
-    match serde_json::from_str(&text).expect("the cases are JSON") {
+    match conformance::json(&format!("promqltest/{file}")) {
         Value::Array(cases) => cases,
         other => panic!("expected an array, got {other}"),
     }
@@ -47,7 +44,7 @@ fn check_parse_case(case: &Value) -> Option<Result<(), String>> {
 }
 
 #[test]
-fn parse_cases() {
+fn conformance_parse_cases() {
     let cases = cases("parse_cases.json");
     let results: Vec<Result<(), String>> = cases.iter().filter_map(check_parse_case).collect();
     let failures: Vec<&String> = results.iter().filter_map(|result| result.as_ref().err()).collect();
@@ -58,22 +55,24 @@ fn parse_cases() {
         failures.len()
     ));
     assert!(failures.is_empty(), "{failures:#?}");
+    conformance::assert_compared(results.len(), 1);
 }
 
 #[test]
-fn printer_cases() {
-    let mut failures = Vec::new();
+fn conformance_printer_cases() {
+    let (mut compared, mut failures) = (0, Vec::new());
     let cases = cases("printer_cases.json");
     for case in &cases {
         let (Some(input), Some(wanted)) = (case["input"].as_str(), case["string"].as_str()) else {
             continue;
         };
+        compared += 1;
         match parse(input) {
             Ok(expr) if expr.to_string() == wanted => {}
             Ok(expr) => failures.push(format!("{input:?}: got {expr}, want {wanted}")),
             Err(error) => failures.push(format!("{input:?}: {error}")),
         }
     }
-    report(&format!("printer cases: {} of {} passed", cases.len() - failures.len(), cases.len()));
     assert!(failures.is_empty(), "{failures:#?}");
+    conformance::assert_compared(compared, 1);
 }

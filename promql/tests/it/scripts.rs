@@ -4,22 +4,7 @@ use std::path::{Path, PathBuf};
 
 use saturn_promql::NameRemoval;
 use saturn_promql::promqltest::{Failure, Score, run_script};
-
-/// Scripts that come with the workspace's shared folder; they are not part of the project.
-fn shared_scripts() -> PathBuf {
-    PathBuf::from("../../shared/promqltest")
-}
-
-/// The folder of shared conformance data, if it is there. CI must have it.
-pub(crate) fn shared_folder() -> Option<PathBuf> {
-    let folder = shared_scripts();
-    if folder.is_dir() {
-        return Some(folder);
-    }
-    assert!(std::env::var_os("CI").is_none(), "{} is missing, and CI is set", folder.display());
-    report(&format!("{} is missing: nothing to compare with", folder.display()));
-    None
-}
+use saturn_test_support::conformance;
 
 /// Shows a line to whoever runs the tests.
 #[expect(clippy::print_stdout, reason = "the counts are the result of this test")]
@@ -35,8 +20,8 @@ fn scripts_in(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Runs all scripts of a folder and fails if any evaluation does.
-fn run_folder(folder: &Path, name_removal: NameRemoval) {
+/// Runs all scripts of a folder and fails if any evaluation does. Returns the number of evaluations.
+fn run_folder(folder: &Path, name_removal: NameRemoval) -> usize {
     let (mut total, mut failures) = (Score::default(), Vec::new());
     for path in scripts_in(folder) {
         let text = std::fs::read_to_string(&path).expect("the script can be read");
@@ -59,13 +44,12 @@ fn run_folder(folder: &Path, name_removal: NameRemoval) {
         total.queries
     ));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+    total.passed
 }
 
 #[test]
-fn prometheus_scripts() {
-    if let Some(folder) = shared_folder() {
-        run_folder(&folder, NameRemoval::Delayed);
-    }
+fn conformance_prometheus_scripts() {
+    conformance::assert_compared(run_folder(&conformance::path("promqltest"), NameRemoval::Delayed), 1);
 }
 
 /// Runs our own scripts: those of `testdata` and those of its `special` folder.

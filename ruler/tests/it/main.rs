@@ -6,5 +6,4 @@ mod properties;
 mod recorded;
 mod rule_files;
 mod rule_tests;
-mod shared;
 mod templates;

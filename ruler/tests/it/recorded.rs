@@ -12,10 +12,10 @@ use saturn_ruler::rules::{
     Group, GroupState, GroupView, RulesFilter, Sending, Surroundings, alerts_answer, alerts_to_send,
     parse_rule_file, rules_answer,
 };
+use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
 use crate::driver::evaluate_slot;
-use crate::shared::json as shared;
 
 const RULES: &str = "
 groups:
@@ -136,32 +136,37 @@ fn comparable(mut value: Value) -> Value {
 }
 
 #[test]
-fn the_rules_api_answers_alike() {
-    let Some(recorded) = shared("recorded/rules-api.json") else { return };
+fn conformance_the_rules_api_answers_alike() {
+    let recorded = conformance::json("alerting/recorded/rules-api.json");
     let (groups, moments) = (groups(), run());
-    for (name, seconds) in [("inactive", 0.0), ("pending", 3.0), ("firing", 11.0), ("keep_firing_for", 15.0)]
-    {
+    let states = [("inactive", 0.0), ("pending", 3.0), ("firing", 11.0), ("keep_firing_for", 15.0)];
+    for (name, seconds) in states {
         let answer =
             rules_answer(&views(&groups, at(&moments, seconds)), &RulesFilter::default()).expect("valid");
         let expected = comparable(recorded[name]["data"].clone());
         assert_eq!(comparable(json!(answer)), expected, "{name}");
     }
+    conformance::assert_compared(
+        states.iter().filter(|(name, _)| recorded[name]["data"].is_object()).count(),
+        1,
+    );
 }
 
 #[test]
-fn the_alerts_api_answers_alike() {
-    let Some(recorded) = shared("recorded/alerts-api.json") else { return };
+fn conformance_the_alerts_api_answers_alike() {
+    let recorded = conformance::json("alerting/recorded/alerts-api.json");
     let (groups, moments) = (groups(), run());
     for moment in recorded.as_array().expect("a list") {
         let seconds = moment["seconds"].as_f64().expect("a number");
         let answer = alerts_answer(&views(&groups, at(&moments, seconds)));
         assert_eq!(comparable(json!(answer)), comparable(moment["response"]["data"].clone()), "{seconds} s");
     }
+    conformance::assert_compared(recorded.as_array().map_or(0, Vec::len), 1);
 }
 
 #[test]
-fn the_same_series_are_written() {
-    let Some(recorded) = shared("recorded/alert-series.json") else { return };
+fn conformance_the_same_series_are_written() {
+    let recorded = conformance::json("alerting/recorded/alert-series.json");
     let mut written: BTreeMap<String, Vec<(String, f64)>> = BTreeMap::new();
     for moment in run() {
         for sample in moment.written {
@@ -184,11 +189,12 @@ fn the_same_series_are_written() {
         (labels.expect("valid").to_string(), values.collect())
     });
     assert_eq!(written, expected.collect());
+    conformance::assert_compared(written.len(), 1);
 }
 
 #[test]
-fn the_alertmanager_is_sent_the_same() {
-    let Some(recorded) = shared("recorded/alerts-posted.json") else { return };
+fn conformance_the_alertmanager_is_sent_the_same() {
+    let recorded = conformance::json("alerting/recorded/alerts-posted.json");
     let mut expected: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     for request in recorded.as_array().expect("a list") {
         let seconds = request["seconds"].as_f64().expect("a number");
@@ -205,6 +211,7 @@ fn the_alertmanager_is_sent_the_same() {
     }
     let last = expected.keys().next_back().expect("requests").clone();
     assert_eq!(sent.range(..=last).count(), expected.len());
+    conformance::assert_compared(expected.len(), 1);
 }
 
 #[test]

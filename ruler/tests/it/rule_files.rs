@@ -3,10 +3,15 @@
 use saturn_model::TimestampMs;
 use saturn_promql::promqltest::{Store, parse_metric, parse_series_values};
 use saturn_ruler::rules::{GroupState, Health, Mistake, parse_group, parse_rule_file};
+use saturn_test_support::conformance;
 use serde_json::Value;
 
 use crate::driver::evaluate_slot;
-use crate::shared::{json, report, text};
+
+/// The text of a case's field; empty if it has none.
+fn text<'a>(case: &'a Value, field: &str) -> &'a str {
+    case[field].as_str().unwrap_or_default()
+}
 
 /// Whether a mistake is the expected one. Errors that quote Prometheus's YAML library are compared by their lines.
 fn is_expected(mistake: &Mistake, expected: &str) -> bool {
@@ -19,8 +24,8 @@ fn is_expected(mistake: &Mistake, expected: &str) -> bool {
 }
 
 #[test]
-fn prometheus_cases() {
-    let Some(cases) = json("rule-files.json") else { return };
+fn conformance_prometheus_cases() {
+    let cases = conformance::json("alerting/rule-files.json");
     let cases = cases["cases"].as_array().expect("a list");
     let mut failures = Vec::new();
     for case in cases {
@@ -34,13 +39,13 @@ fn prometheus_cases() {
             failures.push(format!("{}: got {found:?}, want {errors:?}", text(case, "name")));
         }
     }
-    report(&format!("rule-files.json: {} of {} as expected", cases.len() - failures.len(), cases.len()));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+    conformance::assert_compared(cases.len(), 1);
 }
 
 #[test]
-fn prometheus_evaluation_errors() {
-    let Some(cases) = json("rule-errors.json") else { return };
+fn conformance_prometheus_evaluation_errors() {
+    let cases = conformance::json("alerting/rule-errors.json");
     for case in cases["cases"].as_array().expect("a list") {
         let file = parse_rule_file(text(case, "rules")).expect("the rules load");
         let mut store = Store::default();
@@ -55,6 +60,7 @@ fn prometheus_evaluation_errors() {
         let expected = Health::Failed(text(case, "error").into());
         assert_eq!(state.rules[0].health, expected, "{}", text(case, "name"));
     }
+    conformance::assert_compared(cases["cases"].as_array().map_or(0, Vec::len), 1);
 }
 
 /// All mistakes of a file are found at once, each with its place.
@@ -109,9 +115,7 @@ fn aliases_cannot_fill_the_memory() {
 }
 
 /// A group is written in the usual form. What Cortex wrote reads as the same.
-#[test]
-fn groups_are_written_as_yaml() {
-    let text = "name: g1
+const GROUP_YAML: &str = "name: g1
 interval: 30s
 limit: 10
 rules:
@@ -126,13 +130,18 @@ rules:
   annotations:
     summary: \"{{ $value }}\"
 ";
-    let group = parse_group(text).expect("valid");
-    assert_eq!(group.to_yaml(), text);
-    let Some(requests) = json("recorded/ruler-config-api.json") else { return };
-    let answers =
-        requests.as_array().expect("a list").iter().map(|request| crate::shared::text(request, "response"));
-    let answer = answers.into_iter().find(|answer| answer.starts_with("name: g1")).expect("an answer");
-    assert_eq!(parse_group(answer).expect("a group").to_yaml(), text);
+
+#[test]
+fn groups_are_written_as_yaml() {
+    assert_eq!(parse_group(GROUP_YAML).expect("valid").to_yaml(), GROUP_YAML);
+}
+
+#[test]
+fn conformance_a_group_of_cortex_is_written_as_the_same_yaml() {
+    let requests = conformance::json("alerting/recorded/ruler-config-api.json");
+    let mut answers = requests.as_array().expect("a list").iter().map(|request| text(request, "response"));
+    let answer = answers.find(|answer| answer.starts_with("name: g1")).expect("the one case");
+    assert_eq!(parse_group(answer).expect("a group").to_yaml(), GROUP_YAML);
 }
 
 /// What is written reads back as the same group, whatever its texts hold.

@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use saturn_ruler::rules::{Explain, Group, TestReport, parse_rule_file, parse_test_file};
-
-use crate::shared::{folder, report};
+use saturn_test_support::conformance;
 
 /// Runs a file of rule tests with the rule files beside it.
 fn run(path: &Path, explain: Explain) -> Vec<TestReport> {
@@ -18,8 +17,8 @@ fn run(path: &Path, explain: Explain) -> Vec<TestReport> {
 }
 
 #[test]
-fn prometheus_rule_tests() {
-    let Some(folder) = folder() else { return };
+fn conformance_prometheus_rule_tests() {
+    let folder = conformance::path("alerting");
     let mut failures = Vec::new();
     let (mut tests, mut checks) = (0, 0);
     for folder in [folder.join("rule-tests"), folder.join("rule-tests/upstream")] {
@@ -38,8 +37,9 @@ fn prometheus_rule_tests() {
             }
         }
     }
-    report(&format!("rule tests: {tests} with {checks} checks, {} not as expected", failures.len()));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+    conformance::assert_compared(tests, 1);
+    conformance::assert_compared(checks, 1);
 }
 
 const RULES: &str = "

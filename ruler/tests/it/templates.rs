@@ -3,37 +3,21 @@
 mod hostile;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use saturn_model::{Labels, TimestampMs};
 use saturn_ruler::template::{Alert, Data, NotificationTemplates, Pairs, QueriedSample, RuleTemplates};
+use saturn_test_support::conformance;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-
-/// The folder of shared conformance data, if it is there. CI must have it.
-fn shared_folder() -> Option<PathBuf> {
-    let folder = PathBuf::from("../../shared/alerting");
-    if folder.is_dir() {
-        return Some(folder);
-    }
-    assert!(std::env::var_os("CI").is_none(), "{} is missing, and CI is set", folder.display());
-    report(&format!("{} is missing: nothing to compare with", folder.display()));
-    None
-}
-
-/// Shows a line to whoever runs the tests.
-#[expect(clippy::print_stdout, reason = "the counts are the result of this test")]
-fn report(line: &str) {
-    println!("{line}");
-}
 
 fn read<T: DeserializeOwned>(folder: &Path, file: &str) -> T {
     let text = std::fs::read_to_string(folder.join(file)).expect("the file can be read");
     serde_json::from_str(&text).expect("the file has the form that its README says")
 }
 
-/// Compares each case's result with the text or error that was recorded, and fails with all that differ.
-fn compare<'a>(results: impl Iterator<Item = (&'a Case, Result<String, String>)>) {
+/// Compares each case's result with the text or error that was recorded, and fails with all that differ. Returns how many.
+fn compare<'a>(results: impl Iterator<Item = (&'a Case, Result<String, String>)>) -> usize {
     let (mut passed, mut failures) = (0, Vec::new());
     for (case, result) in results {
         let want = match (&case.output, &case.error) {
@@ -47,8 +31,8 @@ fn compare<'a>(results: impl Iterator<Item = (&'a Case, Result<String, String>)>
             failures.push(format!("{}: {}\n  got  {result:?}\n  want {want:?}", case.name, case.template));
         }
     }
-    report(&format!("{passed} passed, {} failed", failures.len()));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+    passed
 }
 
 #[derive(Deserialize)]
@@ -122,10 +106,10 @@ fn expand_rule(case: &Case, common: &Common) -> Result<String, String> {
 }
 
 #[test]
-fn rules() {
-    let Some(folder) = shared_folder() else { return };
-    let file: RuleCases = read(&folder, "rule-templates.json");
-    compare(file.cases.iter().map(|case| (case, expand_rule(case, &file.common))));
+fn conformance_rules() {
+    let file: RuleCases = read(&conformance::path("alerting"), "rule-templates.json");
+    let compared = compare(file.cases.iter().map(|case| (case, expand_rule(case, &file.common))));
+    conformance::assert_compared(compared, 1);
 }
 
 #[derive(Deserialize)]
@@ -201,10 +185,9 @@ fn expand_notification(case: &Case, datasets: &BTreeMap<String, Dataset>) -> Res
 }
 
 #[test]
-fn notifications() {
-    if let Some(folder) = shared_folder() {
-        compare_notifications(&folder, "notification-templates.json");
-    }
+fn conformance_notifications() {
+    let compared = compare_notifications(&conformance::path("alerting"), "notification-templates.json");
+    conformance::assert_compared(compared, 1);
 }
 
 /// Our own cases go further into formats, errors and HTML.
@@ -213,11 +196,11 @@ fn own_cases() {
     compare_notifications(Path::new("testdata"), "templates.json");
 }
 
-fn compare_notifications(folder: &Path, name: &str) {
+fn compare_notifications(folder: &Path, name: &str) -> usize {
     let file: NotificationCases = read(folder, name);
     for (name, dataset) in &file.datasets {
         let built = serde_json::to_value(dataset.data()).expect("data has a JSON");
         assert_eq!(built, dataset.built_data, "{name}");
     }
-    compare(file.cases.iter().map(|case| (case, expand_notification(case, &file.datasets))));
+    compare(file.cases.iter().map(|case| (case, expand_notification(case, &file.datasets))))
 }

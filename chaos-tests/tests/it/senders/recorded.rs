@@ -9,6 +9,7 @@ use saturn_chaos_tests::{Cluster, Endpoint, free_ports, now_ms};
 use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse};
 use saturn_proto::senders::Format;
 use saturn_proto::snappy;
+use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
 use super::expected::{Look, bytes, compare, files, items, otlp_settings, read, room, samples, text};
@@ -49,7 +50,6 @@ fn recordings(transports: [&str; 2]) -> Result<Vec<(String, Value)>> {
     let mut all =
         names.map(|name| Ok((name.replace(".json", ""), read(&name)?))).collect::<Result<Vec<_>>>()?;
     all.retain(|(_, case)| transports.contains(&text(&case["transport"])));
-    ensure!(all.len() > 8, "only {} recordings", all.len());
     Ok(all)
 }
 
@@ -93,9 +93,11 @@ async fn replay(cluster: &Cluster, tenant: &str, request: &Value, case: &Value) 
 }
 
 #[tokio::test]
-async fn requests_are_stored_as_recorded() -> Result<()> {
+async fn conformance_requests_are_stored_as_recorded() -> Result<()> {
     let cluster = cluster_with(&[json!({})]).await?;
-    for (tenant, case) in recordings(["http", "grpc"])? {
+    let recordings = recordings(["http", "grpc"])?;
+    conformance::assert_compared(recordings.len(), 1);
+    for (tenant, case) in recordings {
         // A second time changes nothing.
         for request in [0, 1].iter().flat_map(|_| items(&case["requests"]).iter().chain(case.get("request")))
         {
@@ -108,7 +110,9 @@ async fn requests_are_stored_as_recorded() -> Result<()> {
         compare(&stored(&cluster.endpoint(0, &tenant)).await?, &wanted(&case), Look::Stored)
             .context(tenant)?;
     }
-    for (number, case) in items(&read("otlp-cases.json")?).iter().enumerate() {
+    let cases = read("otlp-cases.json")?;
+    conformance::assert_compared(items(&cases).len(), 1);
+    for (number, case) in items(&cases).iter().enumerate() {
         let (tenant, name) = (format!("case-{number}"), text(&case["name"]).to_owned());
         if case["settings"].is_object() || name.contains("delta") {
             set_ingest(&cluster, &tenant, &otlp_settings(case).to_string())?;
@@ -130,8 +134,9 @@ async fn requests_are_stored_as_recorded() -> Result<()> {
 }
 
 #[tokio::test]
-async fn lines_are_stored_as_recorded_also_by_a_node_that_stops() -> Result<()> {
+async fn conformance_lines_are_stored_as_recorded_also_by_a_node_that_stops() -> Result<()> {
     let recordings = recordings(["tcp", "udp"])?;
+    conformance::assert_compared(recordings.len(), 1);
     let addresses: Vec<_> =
         free_ports(recordings.len()).iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let listeners = recordings.iter().zip(&addresses).map(|((tenant, _), address)| {

@@ -64,13 +64,9 @@ fn ask(server: &Server, method: &str, path: &str, body: &Value, now: TimestampMs
 }
 
 #[test]
-fn recorded_answers() {
-    let (Some(timeline), Some(calls)) = (
-        super::recorded("recorded/notification-timeline.json"),
-        super::recorded("recorded/alertmanager-api.json"),
-    ) else {
-        return;
-    };
+fn conformance_answers() {
+    let timeline = super::recorded("recorded/notification-timeline.json");
+    let calls = super::recorded("recorded/alertmanager-api.json");
     let config = timeline["config"].as_str().expect("a text");
     let mut server = Server::new(config, NotifierSettings::default(), Node::Lives);
     let events = timeline["events"].as_array().expect("a list").iter();
@@ -106,5 +102,5 @@ fn recorded_answers() {
             failures.push(format!("{method} {path}\n got {status} {got}\nwant {} {want}", call["status"]));
         }
     }
-    super::finish("API calls", calls.len(), &failures);
+    super::finish(&failures, calls.len(), 1);
 }

@@ -8,7 +8,7 @@ use saturn_ruler::alertmanager::routing::{RouteNode, RouteTree};
 use serde_json::{Value, json};
 
 #[test]
-fn recorded_configs() {
+fn conformance_configs() {
     let cases = super::cases("configs.json");
     let mut failures = Vec::new();
     for case in &cases {
@@ -18,7 +18,7 @@ fn recorded_configs() {
             failures.push(format!("{}: got {error:?}, want {}", case["name"], case["error"]));
         }
     }
-    super::finish("configurations", cases.len(), &failures);
+    super::finish(&failures, cases.len(), 1);
 }
 
 /// A duration as Go prints it.
@@ -47,7 +47,7 @@ fn shown(route: &RouteNode, labels: &saturn_ruler::alertmanager::matchers::Label
 }
 
 #[test]
-fn recorded_routes() {
+fn conformance_routes() {
     let (mut checks, mut failures) = (0, Vec::new());
     for case in super::cases("routing.json") {
         let config = Config::read(case["config"].as_str().expect("a text")).expect("valid");
@@ -61,11 +61,11 @@ fn recorded_routes() {
             }
         }
     }
-    super::finish("routes", checks, &failures);
+    super::finish(&failures, checks, 1);
 }
 
 #[test]
-fn recorded_time_intervals() {
+fn conformance_time_intervals() {
     let (mut checks, mut failures) = (0, Vec::new());
     for case in super::cases("time-intervals.json") {
         let intervals = parse_intervals(case["intervals"].as_str().expect("a text"));
@@ -89,7 +89,7 @@ fn recorded_time_intervals() {
             }
         }
     }
-    super::finish("time intervals", checks, &failures);
+    super::finish(&failures, checks, 1);
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn read(text: &str, syntax: Syntax) -> Value {
 }
 
 #[test]
-fn recorded_matchers() {
+fn conformance_matchers() {
     let (mut checks, mut failures) = (0, Vec::new());
     for case in super::cases("matchers.json") {
         let input = case["input"].as_str().expect("a text");
@@ -28,5 +28,5 @@ fn recorded_matchers() {
             }
         }
     }
-    super::finish("matchers", checks, &failures);
+    super::finish(&failures, checks, 1);
 }

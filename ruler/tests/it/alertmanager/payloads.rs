@@ -84,12 +84,9 @@ fn compare_mail(case: &Value, mail: &Mail) -> Option<String> {
 }
 
 #[test]
-fn recorded_payloads() {
-    let (Some(timeline), Some(cases)) =
-        (super::recorded("recorded/notification-timeline.json"), super::recorded("recorded/payloads.json"))
-    else {
-        return;
-    };
+fn conformance_payloads() {
+    let timeline = super::recorded("recorded/notification-timeline.json");
+    let cases = super::recorded("recorded/payloads.json");
     let config = timeline["config"].as_str().expect("a text");
     let mut server = Server::new(config, NotifierSettings::default(), Node::Lives);
     let templates = NotificationTemplates::new([]).expect("the defaults");
@@ -145,5 +142,5 @@ fn recorded_payloads() {
             _ => failures.push(format!("{}: {} candidates", case["receiver"], differences.len())),
         }
     }
-    super::finish("payloads", cases.len(), &failures);
+    super::finish(&failures, cases.len(), 1);
 }

@@ -4,10 +4,8 @@ use saturn_model::TimestampMs;
 use saturn_ruler::alertmanager::tenant::TenantConfig;
 
 #[test]
-fn recorded_posts() {
-    let Some(calls) = super::recorded("recorded/ruler-config-api.json") else {
-        return;
-    };
+fn conformance_posts() {
+    let calls = super::recorded("recorded/ruler-config-api.json");
     let calls = calls.as_array().expect("a list").iter();
     let posts = calls.filter(|call| call["path"] == "/api/v1/alerts" && call["method"] == "POST");
     let (mut checks, mut failures) = (0, Vec::new());
@@ -19,7 +17,7 @@ fn recorded_posts() {
             failures.push(format!("{}: got {got:?}, want {}", call["request"], call["response"]));
         }
     }
-    super::finish("posted configurations", checks, &failures);
+    super::finish(&failures, checks, 1);
 }
 
 #[test]

@@ -140,9 +140,7 @@ pub(super) fn feed(server: &mut Server, event: &Value) {
 }
 
 fn replay(node: Node) {
-    let Some(file) = super::recorded("recorded/notification-timeline.json") else {
-        return;
-    };
+    let file = super::recorded("recorded/notification-timeline.json");
     let settings = NotifierSettings { resolve_silenced: false, ..NotifierSettings::default() };
     let mut server = Server::new(file["config"].as_str().expect("a text"), settings, node);
     let events = file["events"].as_array().expect("a list");
@@ -194,15 +192,15 @@ fn compare(events: &[Value], mut sent: Vec<Sent>) {
         format!("unexpected: {:.2} {path} {status} {seen:?}", (at.0 - START_MS) as f64 / 1000.0)
     };
     failures.extend(sent.iter().map(unexpected));
-    super::finish("notifications", checks.max(failures.len()), &failures);
+    super::finish(&failures, checks, 1);
 }
 
 #[test]
-fn recorded_timeline() {
+fn conformance_timeline() {
     replay(Node::Lives);
 }
 
 #[test]
-fn recorded_timeline_with_a_new_node_at_each_step() {
+fn conformance_timeline_with_a_new_node_at_each_step() {
     replay(Node::DiesAfterEachStep);
 }

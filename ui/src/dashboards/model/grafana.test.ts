@@ -1,5 +1,5 @@
-/** Dashboards of others are read and reported. Those of `shared/` are used everywhere. */
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+/** Saturn's own dashboards, and popular ones from the conformance cases, are read and reported. */
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { allPanels, isKnownType, kindOf, type PanelJson, parseBoard } from './grafana';
@@ -14,14 +14,7 @@ const SHIPPED = join(import.meta.dirname, '../../../../deploy/dashboards');
 const files = (folder: string) =>
   readdirSync(folder).map((name) => [name, readFileSync(join(folder, name), 'utf8')] as const);
 
-describe('dashboards', () => {
-  it('are there to be read', () => {
-    // Whoever has only this repository tests with what it ships.
-    expect(existsSync(SHARED) || !process.env.CI).toBe(true);
-  });
-
-  for (const [name, text] of [...(existsSync(SHARED) ? files(SHARED) : []), ...files(SHIPPED)]) {
-    it(`draw each panel of ${name}, or name it`, () => {
+function expectDrawnOrNamed(text: string) {
       const board = parseBoard(text);
       const named = new Set(report(board).map(({ where }) => where));
       for (const panel of allPanels(board)) {
@@ -37,8 +30,19 @@ describe('dashboards', () => {
       const panels = (board.panels ?? []).map(modernised);
       const keys = layout(panels, {}, new Set()).map(({ key }) => key);
       expect(new Set(keys).size).toBe(keys.length);
-    });
+}
+
+describe('dashboards', () => {
+  for (const [name, text] of files(SHIPPED)) {
+    it(`draw each panel of ${name}, or name it`, () => expectDrawnOrNamed(text));
   }
+
+  // `make test` skips it by its name if the cases are missing.
+  it('conformance: draw each panel of popular dashboards, or name it', () => {
+    const boards = files(SHARED);
+    for (const [, text] of boards) expectDrawnOrNamed(text);
+    expect(boards.length).toBeGreaterThanOrEqual(8);
+  });
 
   it('name what they do not understand', () => {
     const panels = [

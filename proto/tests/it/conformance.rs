@@ -6,19 +6,21 @@ use anyhow::{Context as _, Result, ensure};
 use saturn_model::Memory;
 use saturn_proto::prometheus::relabel::{LabelMap, Rule, relabel};
 use saturn_proto::senders::{Dialect, Encoding, Format, Points, Statsd, Syntax, fuzz};
+use saturn_test_support::conformance::assert_compared;
 use serde_json::{Value, json};
 
 use super::expected::{Look, bytes, compare, files, items, otlp_settings, read, room, samples, text};
-use crate::faults::crash::Random;
 
 /// Names all cases of a table that fail.
-fn each_case(file: &str, check: impl Fn(&Value) -> Result<()>) -> Result<()> {
+#[track_caller]
+fn each_case(file: &str, expected: usize, check: impl Fn(&Value) -> Result<()>) -> Result<()> {
     let cases = read(file)?;
     let failed: Vec<_> = items(&cases)
         .iter()
         .filter_map(|case| Some(format!("{} {}: {:#}", case["name"], case["line"], check(case).err()?)))
         .collect();
-    ensure!(items(&cases).len() > 20 && failed.is_empty(), "{}", failed.join("\n"));
+    ensure!(failed.is_empty(), "{}", failed.join("\n"));
+    assert_compared(items(&cases).len(), expected);
     Ok(())
 }
 
@@ -47,8 +49,10 @@ fn check(points: &Points, wanted: &Value, refused: usize) -> Result<()> {
 #[test]
 fn lines_of_influx_and_graphite() -> Result<()> {
     let influx = Format::Influx { precision_ns: Some(1_000_000_000), database: String::new() };
-    for (file, format) in [("influx-cases.json", influx), ("graphite-cases.json", Format::Graphite)] {
-        each_case(file, |case| {
+    for (file, expected, format) in
+        [("influx-cases.json", 52, influx), ("graphite-cases.json", 26, Format::Graphite)]
+    {
+        each_case(file, expected, |case| {
             let mut points = room(json!({}))?;
             format.decode(text(&case["line"]).as_bytes(), &mut points)?;
             ensure!(
@@ -64,21 +68,21 @@ fn lines_of_influx_and_graphite() -> Result<()> {
 
 #[test]
 fn pushed_text() -> Result<()> {
-    each_case("text-cases.json", |case| {
+    each_case("text-cases.json", 1, |case| {
         let syntax = if text(&case["content_type"]).contains("openmetrics") {
             Syntax::OpenMetrics
         } else {
             Syntax::Classic
         };
         let mut points = room(json!({}))?;
-        Format::Text(syntax, Vec::new()).decode(text(&case["body"]).as_bytes(), &mut points)?;
+        Format::Text(syntax).decode(text(&case["body"]).as_bytes(), &mut points)?;
         check(&points, case, items(&case["refused_lines"]).len())
     })
 }
 
 #[test]
 fn datagrams_of_statsd() -> Result<()> {
-    each_case("statsd-cases.json", |case| {
+    each_case("statsd-cases.json", 1, |case| {
         let (mut points, mut statsd) = (room(json!({}))?, Statsd::new(Dialect::Statsd, 1 << 20));
         items(&case["datagrams"])
             .iter()
@@ -100,7 +104,7 @@ fn datagrams_of_statsd() -> Result<()> {
 /// Totals are made by nodes, so of such cases `recorded.rs` checks all but the first request.
 #[test]
 fn translation_of_otlp() -> Result<()> {
-    each_case("otlp-cases.json", |case| {
+    each_case("otlp-cases.json", 1, |case| {
         let count = if case["settings"]["delta"] == "cumulative" { 1 } else { usize::MAX };
         items(&case["requests"]).iter().zip(items(&case["expect"])).take(count).try_for_each(
             |(request, wanted)| {
@@ -134,7 +138,7 @@ fn start_times_and_exemplars_of_protobuf() -> Result<()> {
 
 #[test]
 fn relabel_rules() -> Result<()> {
-    each_case("../agent/relabel_cases.json", |case| {
+    each_case("../agent/relabel_cases.json", 1, |case| {
         let scheme = case["scheme"]
             .as_str()
             .map_or_else(String::new, |scheme| format!("name_validation_scheme: {scheme}, "));
@@ -164,8 +168,9 @@ fn no_damage_makes_a_decoder_panic() -> Result<()> {
             seeds.extend(items(&case["requests"]).iter().map(|request| request.to_string().into_bytes()));
         }
     }
-    let mut random = Random(5);
-    let mut below = |end: usize| random.below(end as u64) as usize;
+    assert_compared(seeds.len(), 1);
+    let mut random = fastrand::Rng::with_seed(5);
+    let mut below = |end: usize| random.usize(..end);
     for seed in seeds.iter().filter(|seed| !seed.is_empty()).cycle().take(10_000) {
         let mut body = seed.clone();
         for _ in 0..=below(3) {

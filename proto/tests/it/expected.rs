@@ -1,20 +1,19 @@
-//! The recorded cases, and samples as lines of text that can be compared.
+//! The recorded cases, and samples as lines of text that can be compared. The black-box tests include this file too.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_model::{Buckets, CounterResetHint, Memory, decode_label_pairs};
 use saturn_proto::senders::{self, Points};
+use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
-pub(super) const FOLDER: &str = "../../shared/senders";
 /// The time of arrival for decoders. All recorded times are before it.
 const ARRIVAL_MS: i64 = 1_798_000_000_000;
 
 pub(super) fn bytes(file: &str) -> Result<Vec<u8>> {
-    std::fs::read(Path::new(FOLDER).join(file)).with_context(|| format!("{FOLDER}/{file}"))
+    std::fs::read(conformance::path(&format!("senders/{file}"))).with_context(|| file.to_owned())
 }
 
 pub(super) fn read(file: &str) -> Result<Value> {
@@ -23,7 +22,8 @@ pub(super) fn read(file: &str) -> Result<Value> {
 
 /// The names of all files with an ending.
 pub(super) fn files(ending: &str) -> Result<Vec<String>> {
-    let names = std::fs::read_dir(FOLDER)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let names = std::fs::read_dir(conformance::path("senders"))?
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     Ok(names.filter(|name| name.ends_with(ending)).collect::<BTreeSet<_>>().into_iter().collect())
 }
 

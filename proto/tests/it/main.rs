@@ -1,0 +1,4 @@
+//! The decoders against the conformance cases.
+
+mod conformance;
+mod expected;
