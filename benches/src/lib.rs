@@ -7,7 +7,7 @@
 //! * [`measure_engine`]: the storage engine alone, in this process; [`measure_kept`]: what its kept samples save.
 //! * [`measure`]: one run; [`Figures`]: what came out, and the table of several.
 //!
-//! The benchmarks are binaries in `src/bin/`.
+//! The benchmarks are the subcommands of `src/bin/saturn-bench/`.
 
 mod backfill;
 mod engine;

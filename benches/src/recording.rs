@@ -15,7 +15,7 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::StatusCode;
-use saturn_chaos_tests::{Cluster, NodeExporter, Prometheus, PrometheusOptions, Tolerance};
+use saturn_chaos_tests::{Cluster, ClusterOptions, NodeExporter, Prometheus, PrometheusOptions, Tolerance};
 use tokio::net::TcpListener;
 
 /// Largest request that is recorded, in bytes. Prometheus sends a few hundred samples at a time.
@@ -28,7 +28,12 @@ const TENANT: &str = "recording";
 pub async fn record(path: &Path, length: Duration, interval: Duration) -> Result<()> {
     let file = File::create(path).with_context(|| path.display().to_string())?;
     let (url, receiver) = receive(file).await?;
-    let mut cluster = Cluster::start(3).await?;
+    let mut cluster = Cluster::start_with(ClusterOptions {
+        nodes: 3,
+        with_default_shards: true,
+        ..ClusterOptions::default()
+    })
+    .await?;
     // Nodes that share a busy machine for an hour may complain about a slow disk.
     cluster.tolerate(Tolerance::Warnings);
     let folder = tempfile::tempdir()?;

@@ -22,13 +22,19 @@ pub enum Subject {
 impl Subject {
     /// Starts `nodes` nodes of Saturn.
     pub async fn saturn(nodes: usize) -> Result<Self> {
-        Self::start(ClusterOptions { nodes, ..ClusterOptions::default() }).await
+        Self::start(ClusterOptions { nodes, with_default_shards: true, ..ClusterOptions::default() }).await
     }
 
     /// Starts one node of Saturn with further flags.
     pub async fn saturn_with(args: &[&str]) -> Result<Self> {
         let extra_args = args.iter().map(|arg| (*arg).to_owned()).collect();
-        Self::start(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await
+        Self::start(ClusterOptions {
+            nodes: 1,
+            extra_args,
+            with_default_shards: true,
+            ..ClusterOptions::default()
+        })
+        .await
     }
 
     async fn start(options: ClusterOptions) -> Result<Self> {

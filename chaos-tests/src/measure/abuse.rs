@@ -103,6 +103,7 @@ impl Victim {
         let options = ClusterOptions {
             nodes: 1,
             memory_bytes_max: Some(memory_bytes_max),
+            with_default_shards: true,
             ..ClusterOptions::default()
         };
         let mut cluster = Cluster::start_with(options).await?;

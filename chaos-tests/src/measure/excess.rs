@@ -206,6 +206,7 @@ impl Host {
         let options = ClusterOptions {
             nodes: 1,
             memory_bytes_max: Some(memory_bytes_max),
+            with_default_shards: true,
             ..ClusterOptions::default()
         };
         // The node inherits the core, and starts as many threads as it has cores.

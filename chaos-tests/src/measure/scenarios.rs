@@ -174,6 +174,7 @@ impl Stage {
             nodes: NODES,
             data_dirs: disks.iter().map(|disk| disk.path().join("data")).collect(),
             own_addresses: true,
+            with_default_shards: true,
             ..ClusterOptions::default()
         };
         let mut cluster = Cluster::start_with(options).await?;

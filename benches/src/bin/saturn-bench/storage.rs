@@ -4,14 +4,12 @@
 //! Run it by `make bench-storage`. `record` keeps real data in a file; `disk` weighs data sets; `million` has
 //! a million series; `engine` runs the storage engine in this process, `backfill` with samples that are old. It prints the tables for
 //! `docs/benchmarks.md`.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
-
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use clap::{Parser, Subcommand};
+use clap::{Args, Subcommand};
 use saturn_benches::{
     KeptFigures, Load, LoadOptions, PeerKind, SERIES_PER_HOST, ScanFigures, Subject, check_count, machine,
     measure_backfill, measure_engine, measure_kept, measure_scan, record, send_all,
@@ -24,8 +22,8 @@ const ROUNDS_OF_A_DAY: usize = 5760;
 /// Selectors that are asked for, each of another host.
 const SELECTORS: usize = 21;
 
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     #[command(subcommand)]
     command: Command,
 }
@@ -90,8 +88,8 @@ enum Command {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    match Options::parse().command {
+pub(crate) async fn execute(options: Options) -> Result<()> {
+    match options.command {
         Command::Record { file, minutes, interval_seconds } => {
             record(&file, Duration::from_secs(60 * minutes), Duration::from_secs(interval_seconds)).await
         }

@@ -5,13 +5,11 @@
 //! `make bench-promql`. The data is 1,000 series of an hour, a sample
 //! each 15 s, with steps of 30 s. A sample counts once, however many windows it is in. Prometheus reads its
 //! head and decodes chunks while it evaluates; Saturn's evaluator is given columns.
-#![expect(clippy::print_stdout, reason = "a command line tool talks to its terminal")]
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use clap::Parser;
+use clap::Args;
 use saturn_benches::{Peer, PeerKind, machine, median};
 use saturn_chaos_tests::Endpoint;
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
@@ -125,8 +123,8 @@ fn memory() -> Memory {
 }
 
 /// Measures Saturn's evaluator beside Prometheus's.
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// Only queries that contain this text.
     #[arg(long, default_value = "")]
     query: String,
@@ -136,8 +134,7 @@ struct Options {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<()> {
-    let options = Options::parse();
+pub(crate) async fn execute(options: Options) -> Result<()> {
     let memory = memory();
     let params = EvalParams::range(TimestampMs(START_MS), TimestampMs(START_MS + HOUR_MS), STEP_MS);
     let queries: Vec<&str> = QUERIES.into_iter().filter(|query| query.contains(&options.query)).collect();

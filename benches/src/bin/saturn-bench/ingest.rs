@@ -4,18 +4,16 @@
 //! Run it by `make bench-ingest`. It starts the binaries of `SATURN_BIN_DIR`, which should be release builds,
 //! and prints the table for `docs/benchmarks.md`. The sender is not measured, but it shares the machine.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
-
 use std::sync::Arc;
 
 use anyhow::Result;
-use clap::{Parser, ValueEnum};
+use clap::{Args, ValueEnum};
 use saturn_benches::{Load, LoadOptions, PeerKind, Subject, machine, measure, table};
 use saturn_chaos_tests::now_ms;
 
 /// Measures how Saturn takes samples in.
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// Series in all.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     series: u32,
@@ -43,8 +41,7 @@ enum Peer {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<()> {
-    let options = Options::parse();
+pub(crate) async fn execute(options: Options) -> Result<()> {
     let load = Arc::new(Load::encode(&LoadOptions {
         series: options.series as usize,
         rounds: options.rounds as usize,

@@ -4,13 +4,11 @@
 //! Run it by `make bench-queries`. It starts the binaries of `SATURN_BIN_DIR`, which should be release builds, and prints the
 //! table for `docs/benchmarks.md`.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use clap::{Parser, ValueEnum};
+use clap::{Args, ValueEnum};
 use saturn_benches::{
     Fleet, PeerKind, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, Subject, machine, median, send_all,
 };
@@ -26,8 +24,8 @@ const WRITTEN_AFTER: Duration = Duration::from_secs(10);
 /// How far the number of items in the answers may differ, as a share.
 const DIFFERENCE_MAX: f64 = 0.02;
 
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// Hosts with a hundred series each.
     #[arg(long, default_value_t = 1000)]
     hosts: usize,
@@ -109,8 +107,7 @@ struct Figure {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let options = Options::parse();
+pub(crate) async fn execute(options: Options) -> Result<()> {
     let fleet = Fleet::new(options.hosts);
     let mut columns = Vec::new();
     for peer in &options.peer {

@@ -2,13 +2,11 @@
 //! are without a leader, while writes go on; and how long a deletion in all of them takes, under the same load.
 //!
 //! Run it by `make bench-ring`.
-#![expect(clippy::print_stdout, reason = "a command line tool talks to its terminal")]
-
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use clap::Parser;
+use clap::Args;
 use saturn_benches::{machine, process_cpu_seconds};
 use saturn_chaos_tests::{
     Cluster, ClusterOptions, Tolerance, Writer, WriterOptions, eventually, resident_bytes,
@@ -23,8 +21,8 @@ const DELETIONS: usize = 10;
 /// Time between two looks for them.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// Shards of the cluster.
     #[arg(long, default_value_t = 1024)]
     shards: u16,
@@ -44,8 +42,7 @@ enum Part {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let options = Options::parse();
+pub(crate) async fn execute(options: Options) -> Result<()> {
     println!("{}\n", machine());
     let is_wanted = |part| options.only.is_none_or(|only| only == part);
     if is_wanted(Part::Idle) {

@@ -1,12 +1,10 @@
 //! `make excess`: what becomes of a node that is offered ten times what it can take, and of its other tenants; and of one on
 //! which each sample makes a new series. As tables in `docs/reliability.md`.
 
-#![expect(clippy::print_stdout, reason = "a command line talks through it")]
-
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use saturn_chaos_tests::excess::{FEW_HOSTS, Host, Load, NEW_LABEL, Phase, SAMPLES, Senders, p99};
 use saturn_chaos_tests::write_table;
 
@@ -46,10 +44,9 @@ const HEAD: &str = "| offered | samples/s sent | stored | p99 of these | refused
                     |---|---|---|---|---|---|---|";
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let file = std::env::args().nth(1).context("usage: excess FILE")?;
-    let writes = writes(Path::new(&file)).await;
-    new_series(Path::new(&file)).await?;
+pub(crate) async fn execute(file: &Path) -> Result<()> {
+    let writes = writes(file).await;
+    new_series(file).await?;
     writes
 }
 

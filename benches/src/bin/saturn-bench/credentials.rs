@@ -3,14 +3,12 @@
 //! Run it by `make bench-credentials`. The writes that show a credential are empty, so that nothing else differs. The
 //! credentials take turns, so that whatever else the machine does meets all of them.
 
-#![expect(clippy::print_stdout, reason = "a command line tool talks to its terminal")]
-
 use std::fs;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, ensure};
-use clap::Parser;
+use clap::Args;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use reqwest::Client;
@@ -25,8 +23,8 @@ roles: [{role: writer, all_tenants: true, subjects: [ann]}]
 token_issuers: [{issuer: 'https://login.example.com', audience: saturn, keys_file: issuer.pem}]
 ";
 
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// Requests with each credential, in each turn.
     #[arg(long, default_value_t = 10_000)]
     requests: u32,
@@ -89,8 +87,7 @@ async fn write_cost(samples: usize) -> Result<f64> {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<()> {
-    let options = Options::parse();
+pub(crate) async fn execute(options: Options) -> Result<()> {
     let write = write_cost(options.samples).await?;
 
     let folder = tempfile::tempdir()?;
@@ -102,6 +99,7 @@ async fn main() -> Result<()> {
             nodes: 1,
             with_secret: true,
             extra_args: vec![arg],
+            with_default_shards: true,
             ..ClusterOptions::default()
         };
         Cluster::start_with(options)

@@ -2,12 +2,10 @@
 //!
 //! New series come at a steady rate and live for two minutes. Once as many leave memory as come, it must not grow any more:
 //! the command fails if it does.
-#![expect(clippy::print_stdout, reason = "a command line tool talks to its terminal")]
-
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use clap::Parser;
+use clap::Args;
 use saturn_benches::{Subject, machine, median};
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
 use saturn_chaos_tests::{Endpoint, now_ms};
@@ -28,8 +26,8 @@ const GAUGES: [&str; 5] = [
     "saturn_storage_live_series",
 ];
 
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// How long to run.
     #[arg(long, default_value_t = 90)]
     minutes: u64,
@@ -51,8 +49,7 @@ struct Options {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let options = Options::parse();
+pub(crate) async fn execute(options: Options) -> Result<()> {
     let subject = Subject::saturn_with(&[&format!("--storage.series-idle={}", options.series_idle)]).await?;
     let endpoint = subject.endpoints().pop().context("an endpoint")?;
     println!("{}.\n", machine());

@@ -1,8 +1,6 @@
 //! `make archive-faults`: an archive that is far away, then gone, and a cluster that comes back from it, as the table in
 //! `docs/reliability.md`.
 
-#![expect(clippy::print_stdout, reason = "a command line talks through it")]
-
 use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -90,8 +88,14 @@ impl Trial {
             "--storage.tsdb.retention.time=forever",
         ];
         let extra_args = flags.map(str::to_owned).to_vec();
-        let options =
-            ClusterOptions { nodes: 3, zones: 3, environment, extra_args, ..ClusterOptions::default() };
+        let options = ClusterOptions {
+            nodes: 3,
+            zones: 3,
+            environment,
+            extra_args,
+            with_default_shards: true,
+            ..ClusterOptions::default()
+        };
         let mut cluster = Cluster::start_with(options).await?;
         cluster.tolerate(Tolerance::Warnings);
         Ok(Self { cluster, first_ms })
@@ -199,8 +203,7 @@ fn sorted(mut answer: Answer) -> Answer {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let file = std::env::args().nth(1).context("usage: archive FILE")?;
+pub(crate) async fn execute(file: &Path) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let store = ObjectStore::start_seaweedfs(folder.path()).await?;
     let link = watch::Sender::new(Link::Near);
@@ -253,7 +256,7 @@ async fn main() -> Result<()> {
         format!("takes {seconds} s; the same answers to 100 queries"),
     );
     trial.cluster.finish().await?;
-    write_table(Path::new(&file), "archive-faults", &table)?;
+    write_table(file, "archive-faults", &table)?;
     ensure!(took[0] < COLD_MAX, "the cold query took {cold:.1} s");
     Ok(())
 }

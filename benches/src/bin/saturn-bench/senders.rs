@@ -3,8 +3,6 @@
 //! Run it by `make bench-senders`. It starts the binaries of `SATURN_BIN_DIR`, which should be release builds. The protocols take turns, and the median
 //! of their turns counts.
 
-#![expect(clippy::print_stdout, reason = "a command line tool talks to its terminal")]
-
 use anyhow::{Result, ensure};
 use saturn_benches::{Subject, machine, median};
 use saturn_chaos_tests::remote_write::{Series, compress, encode};
@@ -173,7 +171,7 @@ impl Scrape {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
+pub(crate) async fn execute() -> Result<()> {
     let (subject, start) = (Subject::saturn(1).await?, now_ms() / 1000 - TURNS * ROUNDS * 15);
     let tenant = |at: usize| Endpoint::of_tenant(subject.endpoints()[0].url(), &format!("protocol-{at}"));
     let (mut costs, samples) =

@@ -3,8 +3,6 @@
 //! All send to a receiver that only counts. CPU is that of all threads from the second minute on; memory is the highest resident size since
 //! the start. Ends with an error if the agent misses its aim.
 
-#![expect(clippy::print_stdout, reason = "the tables are the result")]
-
 use std::collections::{BTreeSet, HashMap};
 use std::io::Write as _;
 use std::path::Path;
@@ -20,7 +18,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use clap::Parser;
+use clap::Args;
 use saturn_benches::machine;
 use saturn_chaos_tests::{Agent, NodeExporter, Process, free_ports, now_ms, peer_binary, resident_bytes};
 use saturn_model::{Labels, Memory};
@@ -37,8 +35,8 @@ const OF_EXPORTERS: [&str; 5] = ["go_", "process_", "promhttp_", "scrape_", "nod
 /// What node_exporter says of an interface that does not know its speed. The agent sends no such sample.
 const UNKNOWN_SPEED: f64 = -125_000.0;
 
-#[derive(Parser)]
-struct Options {
+#[derive(Args)]
+pub(crate) struct Options {
     /// Seconds for this host; 0 leaves that out.
     #[arg(long, default_value_t = 600)]
     host_seconds: u64,
@@ -320,9 +318,9 @@ fn packed_page(page: &str, number: usize) -> Result<Bytes> {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let (Options { host_seconds, targets_seconds, targets }, folder, receiver) =
-        (Options::parse(), tempfile::tempdir()?, Arc::default());
+pub(crate) async fn execute(options: Options) -> Result<()> {
+    let Options { host_seconds, targets_seconds, targets } = options;
+    let (folder, receiver) = (tempfile::tempdir()?, Arc::default());
     let routes = Router::new()
         .route("/{sender}/{*path}", post(receive))
         .layer(DefaultBodyLimit::disable())

@@ -3,15 +3,13 @@
 //!
 //! Run it by `make soak`. The data's clock runs faster than the wall's: a round of all series is 15 s of it.
 //! What a series holds is a function of its name and the time, so that the model needs no memory.
-#![expect(clippy::print_stdout, reason = "a command line tool talks to its terminal")]
-
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use clap::Parser;
+use clap::Args;
 use saturn_benches::{Load, Subject, machine, send_all};
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
 use saturn_chaos_tests::{Endpoint, now_ms};
@@ -43,8 +41,8 @@ const MEMORY_EVERY: Duration = Duration::from_secs(5);
 /// Parts of the run whose peaks of memory are told apart.
 const PARTS: usize = 6;
 
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// How long to run after the peak was found.
     #[arg(long, default_value_t = 60)]
     minutes: u64,
@@ -170,8 +168,7 @@ struct Progress {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let options = Options::parse();
+pub(crate) async fn execute(options: Options) -> Result<()> {
     // By default an idle series stays for an hour of real time, so no pod of this run would leave memory.
     let subject = Subject::saturn_with(&["--web.enable-admin-api=true", "--storage.series-idle=1m"]).await?;
     let endpoint = subject.endpoints().pop().context("an endpoint")?;

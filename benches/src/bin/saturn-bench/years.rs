@@ -3,13 +3,11 @@
 //! Run it by `make bench-years`. It starts the binaries of `SATURN_BIN_DIR`, which should be release builds, writes a year of samples
 //! into each subject, and prints the table for `docs/benchmarks.md`.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use clap::Parser;
+use clap::Args;
 use saturn_benches::{Fleet, PeerKind, SERIES_PER_HOST, Subject, machine, median, send_all};
 use saturn_chaos_tests::{Endpoint, now_ms};
 use serde_json::Value;
@@ -22,8 +20,8 @@ const DAYS_PER_LOAD: i64 = 4;
 /// How far two answers may differ, as a share: the peers extrapolate rates in different ways.
 const DIFFERENCE_MAX: f64 = 0.02;
 
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// Hosts with a hundred series each.
     #[arg(long, default_value_t = 2)]
     hosts: usize,
@@ -61,8 +59,7 @@ const PANELS: [&str; 12] = [
 type Figures = Vec<Vec<(Duration, f64)>>;
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let options = Options::parse();
+pub(crate) async fn execute(options: Options) -> Result<()> {
     let today = now_ms() / DAY * DAY;
     let mut columns = Vec::new();
     if !options.alone {

@@ -1,12 +1,10 @@
 //! `make upgrade OLD=FILE`: a cluster of an older version becomes this one, node by node and half way back again, while it
 //! is written to and read.
 
-#![expect(clippy::print_stdout, reason = "a command line talks through it")]
-
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
     Cluster, ClusterOptions, Endpoint, Outcome, Reader, Tolerance, Writer, WriterOptions, eventually, now_ms,
@@ -39,11 +37,15 @@ async fn read_history(endpoint: &Endpoint, end: i64) -> Result<String> {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let old = PathBuf::from(std::env::args().nth(1).context("usage: upgrade OLD-SATURN-BINARY")?);
+pub(crate) async fn execute(old: PathBuf) -> Result<()> {
     ensure!(old.is_file(), "{} is no file: it must be the server of the older version", old.display());
     let extra_args = vec!["--web.enable-admin-api".to_owned()];
-    let mut cluster = Cluster::new(ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() })?;
+    let mut cluster = Cluster::new(ClusterOptions {
+        nodes: 3,
+        extra_args,
+        with_default_shards: true,
+        ..ClusterOptions::default()
+    })?;
     cluster.tolerate(Tolerance::Warnings);
     for index in 0..3 {
         cluster.set_binary(index, Some(&old));

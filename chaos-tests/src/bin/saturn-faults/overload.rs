@@ -1,12 +1,10 @@
 //! `make overload`: what clients without manners cost a node, and those who behave beside them, as the table in
 //! `docs/reliability.md`.
 
-#![expect(clippy::print_stdout, reason = "a command line talks through it")]
-
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use saturn_chaos_tests::abuse::{Abuse, Bill, Victim};
 use saturn_chaos_tests::write_table;
 
@@ -20,8 +18,7 @@ const MEMORY_MIB: u64 = 1024;
 const ACCEPTED_MIN: f64 = 0.95;
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let file = std::env::args().nth(1).context("usage: overload FILE")?;
+pub(crate) async fn execute(file: &Path) -> Result<()> {
     let started = Instant::now();
     let mut victim = Victim::start(MEMORY_MIB << 20, SERIES).await?;
     let mut bills = Vec::new();
@@ -48,7 +45,7 @@ async fn main() -> Result<()> {
          | abuse | normal client's writes accepted | p50, p99 of these | memory at its peak, before | answers to the abuse |\n\
          |---|---|---|---|---|\n{lines}"
     );
-    write_table(Path::new(&file), "overload", &table)?;
+    write_table(file, "overload", &table)?;
     for bill in &bills {
         ensure!(
             bill.accepted() >= ACCEPTED_MIN,

@@ -2,14 +2,12 @@
 //! Prometheus. Both get the same samples at the same times, first without the rules and then with them; the difference counts.
 //!
 //! Run it by `make bench-rules`.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
-
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use clap::Parser;
+use clap::Args;
 use saturn_benches::{Load, LoadOptions, PeerKind, SCRAPE_INTERVAL_MS, Subject, machine, send_all};
 use saturn_chaos_tests::{Answer, now_ms};
 
@@ -24,8 +22,8 @@ const METRICS: usize = 50;
 /// How far two queries may be apart, as a share.
 const DIFFERENCE_MAX: f64 = 0.01;
 
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// Rules, in groups of ten.
     #[arg(long, default_value_t = 1000)]
     rules: usize,
@@ -54,8 +52,7 @@ impl Rounds {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let options = Options::parse();
+pub(crate) async fn execute(options: Options) -> Result<()> {
     println!("{}\n", machine());
     let live = 2 * options.rounds + WARM_UP_ROUNDS;
     let start_ms = now_ms() + 60_000;

@@ -6,13 +6,11 @@
 //!
 //! Run it by `make bench-viewers`.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use clap::Parser;
+use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _};
 use saturn_benches::{Fleet, PeerKind, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, Subject, machine, send_all};
 use saturn_chaos_tests::{Endpoint, now_ms};
@@ -50,8 +48,8 @@ const PANELS: [&str; 20] = [
     "rate(node_cpu_seconds_total{instance=\"10.0.0.3:9100\",cpu=\"0\"}[1m])",
 ];
 
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// Hosts with a hundred series each.
     #[arg(long, default_value_t = 1000)]
     hosts: usize,
@@ -86,8 +84,7 @@ struct Figures {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let options = Options::parse();
+pub(crate) async fn execute(options: Options) -> Result<()> {
     println!("{}.", machine());
     println!(
         "{} series, one sample each 15 s; {} viewers, {} panels over the last hour, refreshed every {} s.\n",

@@ -1,24 +1,17 @@
 //! `make faults`: what faults cost a cluster of three nodes under load, as the table in `docs/reliability.md`.
 
-#![expect(clippy::print_stdout, reason = "a command line talks through it")]
-
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use saturn_chaos_tests::scenarios::{Fault, Row, Stage};
 use saturn_chaos_tests::{in_private_network, write_table};
 
 /// How long each fault lasts.
 const LASTING: Duration = Duration::from_secs(15);
 
-fn main() -> Result<()> {
-    let mut arguments = std::env::args().skip(1);
-    let file = arguments.next().context("usage: faults FILE [SEED]")?;
-    let seed: usize = match arguments.next() {
-        Some(text) => text.parse().context("SEED is a number")?,
-        None => usize::try_from(std::process::id())? % 1000,
-    };
+pub(crate) fn execute(file: &Path, seed: Option<usize>) -> Result<()> {
+    let seed = seed.unwrap_or(usize::try_from(std::process::id())? % 1000);
     println!("seed {seed}: which node each fault hits");
     let started = Instant::now();
     let rows = in_private_network(async |network| {
@@ -41,7 +34,7 @@ fn main() -> Result<()> {
          |---|---|---|---|---|---|\n{lines}",
         LASTING.as_secs()
     );
-    write_table(Path::new(&file), "faults", &table)?;
+    write_table(file, "faults", &table)?;
     rows.iter().try_for_each(Row::check)
 }
 

@@ -1,0 +1,68 @@
+//! `saturn-bench`: all benchmarks in one program, which links faster than one program each. `make help` lists their targets.
+
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
+
+mod agent;
+mod churn;
+mod credentials;
+mod ingest;
+mod promql;
+mod queries;
+mod ring;
+mod rules;
+mod senders;
+mod soak;
+mod storage;
+mod viewers;
+mod years;
+
+use clap::Parser;
+
+/// Saturn's benchmarks.
+#[derive(Parser)]
+enum Benchmark {
+    /// CPU and memory of the agent, beside vmagent and node_exporter.
+    Agent(agent::Options),
+    /// Memory under series that come and go.
+    Churn(churn::Options),
+    /// CPU time of authentication.
+    Credentials(credentials::Options),
+    /// Samples per second, CPU and bytes per sample.
+    Ingest(ingest::Options),
+    /// Speed of PromQL evaluation, beside Prometheus.
+    Promql(promql::Options),
+    /// Latency of dashboards and listings, beside VictoriaMetrics.
+    Queries(queries::Options),
+    /// Idle cost of many shards, and time to elect new leaders.
+    Ring(ring::Options),
+    /// CPU time of rules, beside Prometheus.
+    Rules(rules::Options),
+    /// CPU time of a sample in each protocol.
+    Senders,
+    /// A long run under load, with results compared with a model.
+    Soak(soak::Options),
+    /// CPU, disk and memory of samples, beside Prometheus and VictoriaMetrics.
+    Storage(storage::Options),
+    /// Latency of a dashboard with many viewers, beside VictoriaMetrics.
+    Viewers(viewers::Options),
+    /// Latency of dashboards of up to a year, beside VictoriaMetrics.
+    Years(years::Options),
+}
+
+fn main() -> anyhow::Result<()> {
+    match Benchmark::parse() {
+        Benchmark::Agent(options) => agent::execute(options),
+        Benchmark::Churn(options) => churn::execute(options),
+        Benchmark::Credentials(options) => credentials::execute(options),
+        Benchmark::Ingest(options) => ingest::execute(options),
+        Benchmark::Promql(options) => promql::execute(options),
+        Benchmark::Queries(options) => queries::execute(options),
+        Benchmark::Ring(options) => ring::execute(options),
+        Benchmark::Rules(options) => rules::execute(options),
+        Benchmark::Senders => senders::execute(),
+        Benchmark::Soak(options) => soak::execute(options),
+        Benchmark::Storage(options) => storage::execute(options),
+        Benchmark::Viewers(options) => viewers::execute(options),
+        Benchmark::Years(options) => years::execute(options),
+    }
+}

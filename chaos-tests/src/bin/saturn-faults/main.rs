@@ -1,0 +1,46 @@
+//! `saturn-faults`: the long fault runs in one program, which links faster than one program each. `make help` lists their targets.
+
+#![expect(clippy::print_stdout, reason = "a command line tool talks to its terminal")]
+
+mod archive;
+mod excess;
+mod faults;
+mod overload;
+mod upgrade;
+
+use std::path::PathBuf;
+
+use clap::Parser;
+
+/// Saturn's fault runs. FILE is the page into which a run writes its table.
+#[derive(Parser)]
+enum Run {
+    /// An archive that is slow and then unavailable, and a restore from it.
+    Archive { file: PathBuf },
+    /// Ten times the load that a node can store.
+    Excess { file: PathBuf },
+    /// One fault after the other, under load. SEED chooses the nodes.
+    Faults { file: PathBuf, seed: Option<usize> },
+    /// Stored data of the binaries in SATURN_BIN_DIR, for the compatibility tests of later versions.
+    Fixture { folder: PathBuf },
+    /// Misbehaving clients.
+    Overload { file: PathBuf },
+    /// A rolling upgrade under load. OLD is the server binary of the older version.
+    Upgrade { old: PathBuf },
+}
+
+fn main() -> anyhow::Result<()> {
+    match Run::parse() {
+        Run::Archive { file } => archive::execute(&file),
+        Run::Excess { file } => excess::execute(&file),
+        Run::Faults { file, seed } => faults::execute(&file, seed),
+        Run::Fixture { folder } => {
+            let file =
+                tokio::runtime::Runtime::new()?.block_on(saturn_chaos_tests::fixture::write(&folder))?;
+            println!("wrote {}", file.display());
+            Ok(())
+        }
+        Run::Overload { file } => overload::execute(&file),
+        Run::Upgrade { old } => upgrade::execute(old),
+    }
+}
