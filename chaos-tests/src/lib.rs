@@ -10,6 +10,7 @@
 //! * [`PrivateNetwork`]: packets between nodes that are lost, and names that lead where the test says.
 //! * [`Endpoint`], [`Answer`]: the HTTP API as a client sees it, and [`compare`] for two answers.
 //! * [`crash`]: the load and the check of the storage engine's crash tests.
+//! * [`fixture`]: the stored data of a release, which later versions must open.
 //! * [`remote_write`]: requests, right and wrong ones.
 //! * [`Writer`], [`History`]: load whose samples say who sent them, and the check that all acked ones are there.
 //! * [`Reader`]: asks for all of them meanwhile, and believes an answer that calls itself complete.
@@ -24,6 +25,7 @@
 mod answers;
 pub mod crash;
 mod endpoint;
+pub mod fixture;
 mod hosts;
 mod load;
 mod measure;
@@ -45,7 +47,7 @@ pub use measure::tables::write_table;
 pub use measure::{abuse, excess, scenarios};
 pub use servers::agent::Agent;
 pub use servers::binaries::SaturnBinaries;
-pub use servers::cluster::{Cluster, ClusterOptions, Node};
+pub use servers::cluster::{Cluster, ClusterOptions, Node, short_intervals};
 pub use servers::exporter::Exporter;
 pub use servers::logs::Tolerance;
 pub use servers::object_store::ObjectStore;

@@ -5,6 +5,7 @@ mod agent;
 mod alerting;
 mod api;
 mod archive;
+mod compatibility;
 mod deploy;
 mod faults;
 mod markdown;

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use cargo_metadata::{Metadata, MetadataCommand, Package};
+use cargo_metadata::{Dependency, DependencyKind, Metadata, MetadataCommand, Package};
 
 use super::Finding;
 
@@ -45,6 +45,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &["model", "proto", "ring", "storage", "replication", "promql", "query-frontend", "chaos-tests"],
     ),
     ("xtask", &[]),
+    ("test-support", &[]),
 ];
 
 /// An outside crate, and the only folders that may name it.
@@ -68,6 +69,9 @@ const NEVER_IN: &[(&str, &[&str])] = &[
     ("reqwest", &["ring", "model", "promql", "storage", "replication", "query-frontend"]),
     ("anyhow", &["model", "proto", "ring", "storage", "replication", "promql", "query-frontend"]),
 ];
+
+/// Crates that the tests of every crate may use.
+const FOR_ALL_TESTS: [&str; 2] = ["saturn-test-support", "anyhow"];
 
 /// A dependency as a manifest states it.
 struct Edge<'a> {
@@ -103,15 +107,19 @@ fn check_package(metadata: &Metadata, package: &Package) -> Result<Vec<Finding>>
         let text = format!("crate {folder} has no row in the table of xtask/src/tidy/edges.rs");
         return Ok(vec![Finding::new(manifest.as_str(), 1, text)]);
     }
-    let findings = package.dependencies.iter().filter_map(|dependency| {
-        let line = text.lines().position(|line| line.starts_with(dependency.name.as_str()));
-        check_edge(&Edge {
-            manifest: manifest.as_str(),
-            line: line.map_or(1, |index| index + 1),
-            folder,
-            dependency: &dependency.name,
-        })
-    });
+    let is_for_tests = |dependency: &&Dependency| {
+        dependency.kind == DependencyKind::Development && FOR_ALL_TESTS.contains(&dependency.name.as_str())
+    };
+    let findings =
+        package.dependencies.iter().filter(|dependency| !is_for_tests(dependency)).filter_map(|dependency| {
+            let line = text.lines().position(|line| line.starts_with(dependency.name.as_str()));
+            check_edge(&Edge {
+                manifest: manifest.as_str(),
+                line: line.map_or(1, |index| index + 1),
+                folder,
+                dependency: &dependency.name,
+            })
+        });
     Ok(findings.collect())
 }
 

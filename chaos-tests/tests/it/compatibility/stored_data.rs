@@ -1,0 +1,164 @@
+//! Opens the fixture of each format version (see `saturn_chaos_tests::fixture`), and compares with what that version responded.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::fixture::{self, CONTENTS, Contents, Recorded, TENANT};
+use saturn_chaos_tests::remote_write::Series;
+use saturn_chaos_tests::{Agent, Cluster, ClusterOptions, Tolerance, eventually, now_ms};
+use serde_json::Value;
+use tempfile::TempDir;
+
+const FIXTURES: &str = "testdata/formats";
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Unpacks each fixture into a folder of its own.
+fn fixtures() -> Result<Vec<(PathBuf, TempDir, Contents)>> {
+    let mut all = Vec::new();
+    for file in std::fs::read_dir(FIXTURES)? {
+        let (file, folder) = (file?.path(), tempfile::tempdir()?);
+        let mut tar = Command::new("tar");
+        ensure!(
+            tar.arg("-xzf").arg(&file).arg("-C").arg(folder.path()).status()?.success(),
+            "{tar:?} failed"
+        );
+        let contents = serde_json::from_slice(&std::fs::read(folder.path().join(CONTENTS))?)?;
+        all.push((file, folder, contents));
+    }
+    ensure!(!all.is_empty(), "{FIXTURES} is empty");
+    Ok(all)
+}
+
+/// Whether a response has everything that an earlier version's had. Objects may have gained fields.
+fn includes(now: &Value, then: &Value) -> bool {
+    match (now, then) {
+        (Value::Object(now), Value::Object(then)) => {
+            then.iter().all(|(key, then)| now.get(key).is_some_and(|now| includes(now, then)))
+        }
+        (Value::Array(now), Value::Array(then)) => {
+            now.len() == then.len() && now.iter().zip(then).all(|(now, then)| includes(now, then))
+        }
+        _ => now == then,
+    }
+}
+
+/// Every node gives the recorded responses, without warnings.
+async fn compare(cluster: &Cluster, recorded: &[&Recorded]) -> Result<()> {
+    ensure!(recorded.len() > 20, "only {} responses were recorded", recorded.len());
+    for index in 0..cluster.size() {
+        for Recorded { tenant, path, response, .. } in recorded {
+            // Shards elect their leaders after a start.
+            let now = eventually(path, LIMIT, async || {
+                let now = fixture::get(cluster, index, tenant, path).await?;
+                ensure!(now["warnings"].is_null(), "{}", now["warnings"]);
+                Ok(Some(now))
+            });
+            let now = now.await?;
+            ensure!(
+                includes(&now, response),
+                "node {index}, {tenant}, {path}:\n{now}\ninstead of\n{response}"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Keys, ingest settings and rules are not only listed but in force.
+async fn check_in_force(cluster: &Cluster, contents: &Contents) -> Result<()> {
+    let (shop, start_ms) = (cluster.endpoint(1, TENANT), now_ms());
+    for (key, status) in [(&contents.key, 200), (&contents.revoked_key, 401)] {
+        let reply = shop.send(shop.request("GET", "/api/v1/labels")?.bearer_auth(key)).await?;
+        ensure!(reply.status == status, "{reply:?}");
+    }
+    let series = ["debug_new", "new"].map(|name| Series::new(&[("__name__", name)], &[(start_ms, 1.0)]));
+    ensure!(shop.write(&series).await?.status == 204);
+    ensure!(
+        shop.query("count({__name__=~'.*new'})", start_ms).await?.single()? == "1",
+        "the relabel rule is gone"
+    );
+    eventually("the rules are evaluated", LIMIT, async || {
+        let recent = format!("count(timestamp(ALERTS{{alertstate='firing'}}) > {})", start_ms / 1000);
+        Ok((shop.query(&recent, now_ms()).await?.single()? == "1").then_some(()))
+    })
+    .await
+}
+
+async fn open_data_directories(folder: &Path, contents: &Contents) -> Result<()> {
+    let options = ClusterOptions { data_dirs: fixture::data_dirs(folder), ..fixture::options(folder)? };
+    let mut cluster = Cluster::start_with(options).await?;
+    // The nodes were down for a long time, so they do not trust their clocks, and retention waits for that.
+    cluster.tolerate(Tolerance::Warnings);
+    cluster.saturnctl(0, &["clock", "confirm"])?;
+    let recorded: Vec<&Recorded> = contents.recorded.iter().collect();
+    compare(&cluster, &recorded).await.context("as it was opened")?;
+    cluster.flush_and_compact().await?;
+    cluster.kill9_all()?;
+    cluster.restart_all().await?;
+    compare(&cluster, &recorded).await.context("after this version rewrote it")?;
+    check_in_force(&cluster, contents).await?;
+    cluster.finish().await
+}
+
+async fn restore_archive(folder: &Path, contents: &Contents) -> Result<()> {
+    let mut cluster = Cluster::start_with(fixture::options(folder)?).await?;
+    cluster.tolerate(Tolerance::Warnings);
+    let [archive, key] = ["archive", "archive.key"].map(|name| folder.join(name).display().to_string());
+    let verified = cluster.saturnctl(0, &["archive", "verify", &archive, "--archive-key-file", &key])?;
+    ensure!(verified.contains("everything is intact"), "{verified}");
+    cluster.saturnctl(0, &["archive", "restore", "--yes"])?;
+    compare(&cluster, &contents.recorded.iter().filter(|one| one.is_archived).collect::<Vec<_>>()).await?;
+    check_in_force(&cluster, contents).await?;
+    cluster.finish().await
+}
+
+async fn deliver_spool(folder: &Path, contents: &Contents) -> Result<()> {
+    let extra_args = vec!["--storage.tsdb.retention.time=forever".to_owned()];
+    let cluster =
+        Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
+    let mut agent = Agent::new(fixture::agent_config(&cluster.url(0)))?;
+    std::fs::rename(folder.join("spool"), agent.folder().join("spool"))?;
+    agent.restart()?;
+    eventually("the spooled samples arrive", LIMIT, async || {
+        let answer =
+            cluster.endpoint(0, TENANT).query("sum(sum_over_time(spooled[1h]))", contents.spooled_ms).await?;
+        ensure!(answer.single()? == contents.spooled_sum.to_string(), "{answer:?}");
+        Ok(Some(()))
+    })
+    .await?;
+    drop(agent);
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn the_data_directories_of_each_format_open_whole() -> Result<()> {
+    for (file, folder, contents) in fixtures()? {
+        open_data_directories(folder.path(), &contents).await.with_context(|| file.display().to_string())?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_archive_of_each_format_is_restored_whole() -> Result<()> {
+    for (file, folder, contents) in fixtures()? {
+        restore_archive(folder.path(), &contents).await.with_context(|| file.display().to_string())?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_spool_of_each_format_is_delivered_whole() -> Result<()> {
+    for (file, folder, contents) in fixtures()? {
+        deliver_spool(folder.path(), &contents).await.with_context(|| file.display().to_string())?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_current_format_has_a_fixture() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let name = fixture::stop_and_name(&mut cluster)?;
+    ensure!(Path::new(FIXTURES).join(&name).exists(), "{FIXTURES} lacks {name}: run `make fixture`");
+    cluster.finish().await
+}
