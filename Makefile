@@ -13,7 +13,10 @@ export CARGO_TARGET_DIR
 export RUST_LIB_BACKTRACE ?= 0
 
 BINARIES := saturn saturnctl
-NEXTEST_PROFILE ?= $(if $(CI),ci,default)
+RUN_RELEASE := SATURN_BIN_DIR=$(CURDIR)/bin cargo run --locked --release
+BENCH := $(RUN_RELEASE) --package saturn-benches --bin saturn-bench --
+FAULTS := $(RUN_RELEASE) --package saturn-chaos-tests --bin saturn-faults --
+export NEXTEST_PROFILE ?= $(if $(CI),ci,default)
 
 .PHONY: help
 help: ## list the targets
@@ -68,16 +71,20 @@ run: build ## a three-zone cluster on this machine, until Ctrl-C
 
 .PHONY: test
 test: test-deps lint test-binaries ## what CI runs: format, lints, tidy, unit and black-box tests
-	cd ui && npm test --silent
-	cargo nextest run --locked --workspace --profile $(NEXTEST_PROFILE)
+	xtask/test.sh all
 
-# The black-box tests start the binaries. They are built together with all tests: one set of features, one compilation.
+.PHONY: check
+check: test-deps lint ## lints, and the unit tests of the crates that you changed
+	xtask/test.sh changed
+
+# The black-box tests start the binaries. Naming any test gives these the features of all tests: failpoints, and the same dependencies.
 .PHONY: test-binaries
 test-binaries: rocksdb
-	cargo build --locked --workspace --all-targets
+	cargo build --locked --workspace --bins --test errors
+	cargo test --locked --workspace --no-run --quiet
 
 .PHONY: reference
-reference: test-deps test-binaries ## write docs/reference/ anew from the code; `make test` compares them
+reference: test-deps test-binaries ## update docs/reference/ and the lists of the public interface; `make test` compares them
 	UPDATE_EXPECT=1 cargo nextest run --locked --workspace -E 'test(the_reference_has)'
 
 .PHONY: docs
@@ -88,37 +95,37 @@ docs: ## the documents as a site, in ./site/
 # Rows of faults as they happen to operators, in a network and on disks of their own: 15 minutes.
 .PHONY: faults
 faults: build test-deps ## what faults cost a cluster under load, into docs/reliability.md, as root (SEED=n)
-	cargo build --locked --release --package saturn-chaos-tests --bin faults
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/faults docs/reliability.md $(SEED)
+	$(FAULTS) faults docs/reliability.md $(SEED)
 
 # A control group with a memory limit: as root, 3 minutes.
 .PHONY: overload
 overload: build test-deps ## what clients without manners cost a node, into docs/reliability.md, as root
-	cargo build --locked --release --package saturn-chaos-tests --bin overload
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/overload docs/reliability.md
+	$(FAULTS) overload docs/reliability.md
 
 # A control group with a memory limit, and a core for the node alone: as root, 14 minutes.
 .PHONY: excess
 excess: build test-deps ## what becomes of ten times the load, and of other tenants, into docs/reliability.md, as root
-	cargo build --locked --release --package saturn-chaos-tests --bin excess
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/excess docs/reliability.md
+	$(FAULTS) excess docs/reliability.md
 
 # Needs `weed`, the server of SeaweedFS, in the PATH: 20 minutes.
 .PHONY: archive-faults
 archive-faults: build ## an archive that is slow, then gone, and a cluster that comes back from it, into docs/reliability.md
-	cargo build --locked --release --package saturn-chaos-tests --bin archive
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/archive docs/reliability.md
+	$(FAULTS) archive docs/reliability.md
 
 .PHONY: churn
 churn: build ## 90 minutes of series that come and go; memory must be flat over the last hour
-	cargo build --locked --release --package saturn-benches --bin churn
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/churn $(BENCH_FLAGS)
+	$(BENCH) churn $(BENCH_FLAGS)
 
 # OLD: the server of the older version, `bin/saturn` of a checkout of it.
 .PHONY: upgrade
 upgrade: build ## upgrade a cluster of an older version under load, and half way back (OLD=FILE)
-	cargo build --locked --release --package saturn-chaos-tests --bin upgrade
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/upgrade $(OLD)
+	$(FAULTS) upgrade $(OLD)
+
+# FIXTURE_BIN: the binaries of another version.
+FIXTURE_BIN ?= $(CARGO_TARGET_DIR)/debug
+.PHONY: fixture
+fixture: test-binaries ## store the data of a new format version for the compatibility tests
+	SATURN_BIN_DIR=$(FIXTURE_BIN) $(CARGO_TARGET_DIR)/debug/saturn-faults fixture chaos-tests/testdata/formats
 
 .PHONY: rollback
 rollback: test-deps test-binaries ## 20 agents get a wrong configuration, with the default times: 8 minutes
@@ -162,13 +169,11 @@ fmt: ## format the code
 
 .PHONY: bench-ingest
 bench-ingest: build ## samples per second, CPU and bytes per sample of one node and of three
-	cargo build --locked --release --package saturn-benches --bin ingest
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/ingest $(BENCH_FLAGS)
+	$(BENCH) ingest $(BENCH_FLAGS)
 
 .PHONY: bench-agent
 bench-agent: build test-deps ## CPU and memory of the agent, beside vmagent and node_exporter: 15 minutes
-	cargo build --locked --release --package saturn-benches --bin agent
-	ulimit -n hard; SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/agent $(BENCH_FLAGS)
+	ulimit -n hard; $(BENCH) agent $(BENCH_FLAGS)
 
 .PHONY: agent-layout
 agent-layout: build ## list anew which of the agent's functions lie side by side; needs valgrind, as root
@@ -176,65 +181,55 @@ agent-layout: build ## list anew which of the agent's functions lie side by side
 
 .PHONY: bench-senders
 bench-senders: build ## CPU of a sample in each protocol, beside remote-write 1.0
-	cargo build --locked --release --package saturn-benches --bin senders
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/senders
+	$(BENCH) senders
 
 # VICTORIA_METRICS: another binary than Debian's. BENCH_FLAGS="--hosts 20 --hours 168": 2,000 series over a week.
 .PHONY: bench-queries
 bench-queries: build test-deps ## how long dashboards and listings take, beside VictoriaMetrics
-	cargo build --locked --release --package saturn-benches --bin queries
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/queries $(BENCH_FLAGS)
+	$(BENCH) queries $(BENCH_FLAGS)
 
 .PHONY: bench-years
 bench-years: build test-deps ## how long dashboards of up to a year take, beside VictoriaMetrics: 20 minutes
-	cargo build --locked --release --package saturn-benches --bin years
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/years $(BENCH_FLAGS)
+	$(BENCH) years $(BENCH_FLAGS)
 
 .PHONY: bench-viewers
 bench-viewers: build test-deps ## how long a dashboard takes that many people look at, beside VictoriaMetrics
-	cargo build --locked --release --package saturn-benches --bin viewers
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/viewers $(BENCH_FLAGS)
+	$(BENCH) viewers $(BENCH_FLAGS)
 
 .PHONY: bench-rules
 bench-rules: build test-deps ## CPU time of 1,000 rules over 100,000 series, beside Prometheus: 7 minutes
-	cargo build --locked --release --package saturn-benches --bin rules
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/rules $(BENCH_FLAGS)
+	$(BENCH) rules $(BENCH_FLAGS)
 
 # The recording takes an hour; one that is there is used again. Needs the Debian packages that the tests need.
 RECORDING ?= $(HOME)/.cache/saturn/recording
 
 .PHONY: bench-storage
 bench-storage: build test-deps ## CPU, disk and memory of samples, beside Prometheus and VictoriaMetrics
-	cargo build --locked --release --package saturn-benches --bin storage
-	test -s $(RECORDING) || SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/storage record $(RECORDING)
-	$(CARGO_TARGET_DIR)/release/storage engine --recording $(RECORDING)
-	$(CARGO_TARGET_DIR)/release/storage engine
-	$(CARGO_TARGET_DIR)/release/storage backfill
-	$(CARGO_TARGET_DIR)/release/storage scan
-	$(CARGO_TARGET_DIR)/release/storage kept
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/storage disk --recording $(RECORDING)
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/storage disk
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/storage million $(BENCH_FLAGS)
+	test -s $(RECORDING) || $(BENCH) storage record $(RECORDING)
+	$(BENCH) storage engine --recording $(RECORDING)
+	$(BENCH) storage engine
+	$(BENCH) storage backfill
+	$(BENCH) storage scan
+	$(BENCH) storage kept
+	$(BENCH) storage disk --recording $(RECORDING)
+	$(BENCH) storage disk
+	$(BENCH) storage million $(BENCH_FLAGS)
 
 .PHONY: bench-promql
-bench-promql: test-deps ## samples per second of PromQL evaluation, beside Prometheus
-	cargo build --locked --release --package saturn-benches --bin promql
-	$(CARGO_TARGET_DIR)/release/promql $(BENCH_FLAGS)
+bench-promql: rocksdb test-deps ## samples per second of PromQL evaluation, beside Prometheus
+	$(BENCH) promql $(BENCH_FLAGS)
 
 .PHONY: bench-ring
 bench-ring: build ## idle cost of many shards, and how long a dead node's shards have no leader
-	cargo build --locked --release --package saturn-benches --bin ring
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/ring $(BENCH_FLAGS)
+	$(BENCH) ring $(BENCH_FLAGS)
 
 .PHONY: bench-credentials
 bench-credentials: build ## what it costs a node to know who writes
-	cargo build --locked --release --package saturn-benches --bin credentials
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/credentials $(BENCH_FLAGS)
+	$(BENCH) credentials $(BENCH_FLAGS)
 
 .PHONY: soak
 soak: build ## an hour at up to half of the peak, every answer compared with a model
-	cargo build --locked --release --package saturn-benches --bin soak
-	SATURN_BIN_DIR=$(CURDIR)/bin $(CARGO_TARGET_DIR)/release/soak $(BENCH_FLAGS)
+	$(BENCH) soak $(BENCH_FLAGS)
 
 .PHONY: build-deps test-deps dist-deps
 build-deps:

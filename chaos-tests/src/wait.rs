@@ -4,8 +4,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
 
-/// How often a condition is looked at.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The shortest and the longest pause between two probes.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Probes until there is an answer. An error of the probe counts as "not yet", and is told when the limit
 /// is reached.
@@ -14,17 +15,18 @@ pub async fn eventually<T>(
     limit: Duration,
     mut probe: impl AsyncFnMut() -> Result<Option<T>>,
 ) -> Result<T> {
-    let deadline = Instant::now() + limit;
+    let started = Instant::now();
     loop {
         let last = match probe().await {
             Ok(Some(value)) => return Ok(value),
             Ok(None) => "not yet".to_owned(),
             Err(error) => format!("{error:#}"),
         };
-        if Instant::now() >= deadline {
+        if started.elapsed() >= limit {
             bail!("{what}: not within {limit:?}; at last: {last}");
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        // Probes take CPU time from the tests that run beside this one.
+        tokio::time::sleep((started.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }
 

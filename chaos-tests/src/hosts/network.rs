@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
+use super::mounts::enter_private_mounts;
+
 /// Where the test's name server listens.
 const NAME_SERVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
 
@@ -42,13 +44,13 @@ impl PrivateNetwork {
     pub fn enter() -> Result<Self> {
         #[expect(unsafe_code, reason = "the standard library has no namespaces")]
         // SAFETY: the call touches no memory.
-        let result = unsafe { libc::unshare(libc::CLONE_NEWNET | libc::CLONE_NEWNS) };
+        let result = unsafe { libc::unshare(libc::CLONE_NEWNET) };
         ensure!(
             result == 0,
             "tests of networks need a namespace of their own, which root may have: {}",
             io::Error::last_os_error()
         );
-        run("mount", &["--make-rprivate", "/"])?;
+        enter_private_mounts()?;
         run("ip", &["link", "set", "lo", "up"])?;
         let network = Self(());
         network.nft(RULES)?;

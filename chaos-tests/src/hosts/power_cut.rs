@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use super::mounts::enter_private_mounts;
 use crate::wait::eventually;
 
 /// Size of the file system. The file is sparse.
@@ -36,10 +37,12 @@ pub struct PowerCutDisk {
 }
 
 impl PowerCutDisk {
-    /// Makes and mounts a disk; its image and mount point are in `folder`, with `name` in theirs.
+    /// Makes and mounts a disk; its image and mount point are in `folder`, with `name` in theirs. Only the calling thread, and
+    /// what it starts afterwards, sees the disk.
     pub fn create(folder: &Path, name: &str) -> Result<Self> {
         let hint =
             "power-cut tests mount a loop device: run them as root on a host with loop devices and e2fsprogs";
+        enter_private_mounts()?;
         let image = folder.join(format!("{name}.ext4"));
         let mount_point = folder.join(name);
         std::fs::create_dir(&mount_point)?;

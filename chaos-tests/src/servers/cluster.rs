@@ -26,6 +26,9 @@ const READY_LIMIT: Duration = Duration::from_secs(60);
 /// The setting of a node's environment that says at which step it dies.
 const DIE_AT: &str = "SATURN_DIE_AT";
 
+/// Shards of a cluster that does not ask for the server's default. Idle Raft groups cost CPU time, which other tests need.
+const FEW_SHARDS: u16 = 8;
+
 /// What a cluster shall be like.
 #[derive(Debug, Default)]
 pub struct ClusterOptions {
@@ -33,6 +36,10 @@ pub struct ClusterOptions {
     pub nodes: usize,
     /// How many zones they are dealt to in turn; 0: each has its own.
     pub zones: usize,
+    /// Whether it has the server's default number of shards instead of 8, unless `extra_args` set the number.
+    pub with_default_shards: bool,
+    /// Shorter periods of background work, by the names of the fields of `saturn_cluster::Intervals`.
+    pub intervals: Vec<(&'static str, Duration)>,
     /// The nodes' data folders; empty: folders of the cluster's own.
     pub data_dirs: Vec<PathBuf>,
     /// Arguments for all nodes, after the cluster's own.
@@ -96,6 +103,13 @@ fn write_secret(folder: &Path) -> Result<PathBuf> {
     Ok(file)
 }
 
+/// The environment variable with which a test build of the server shortens periods of its background work.
+pub fn short_intervals(intervals: &[(&str, Duration)]) -> Option<(String, String)> {
+    let entries: Vec<String> =
+        intervals.iter().map(|(name, time)| format!("{name}={}", time.as_millis())).collect();
+    (!entries.is_empty()).then(|| ("SATURN_TEST_INTERVALS".to_owned(), entries.join(",")))
+}
+
 fn address(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
@@ -144,9 +158,13 @@ impl Cluster {
             own_addresses,
             join,
             with_secret,
-            environment,
+            mut environment,
             ..
         } = options;
+        if !options.with_default_shards && !extra_args.iter().any(|arg| arg.starts_with("--cluster.shards")) {
+            extra_args.push(format!("--cluster.shards={FEW_SHARDS}"));
+        }
+        environment.extend(short_intervals(&options.intervals));
         let memory_limit = options.memory_bytes_max.map(MemoryLimit::create).transpose()?;
         ensure!(data_dirs.is_empty() || data_dirs.len() == count, "want one data folder a node");
         let folder = tempfile::Builder::new().prefix("saturn-test-").tempdir()?;
@@ -314,6 +332,22 @@ impl Cluster {
     pub fn spawn_saturnctl(&self, index: usize, args: &[&str]) -> JoinHandle<Result<String>> {
         let command = self.saturnctl_command(index, args);
         tokio::task::spawn_blocking(move || output_of(command))
+    }
+
+    /// The `Authorization` header with which a request proves that it knows the cluster's secret.
+    pub fn operator_authorization(&self) -> Result<String> {
+        let secret = std::fs::read(self.secret.as_ref().context("the cluster has no secret")?)?;
+        Ok(saturn_proto::operator::authorization(&secret))
+    }
+
+    /// Has every running node flush its samples and run a round of maintenance. Needs `--web.enable-admin-api`.
+    pub async fn flush_and_compact(&self) -> Result<()> {
+        for index in (0..self.size()).filter(|index| self.nodes[*index].process.is_some()) {
+            for command in ["flush", "compact"] {
+                self.spawn_saturnctl(index, &[command]).await??;
+            }
+        }
+        Ok(())
     }
 
     /// What `saturnctl doctor` says through a node, whether all is well or not.

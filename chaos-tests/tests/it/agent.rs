@@ -23,12 +23,6 @@ use saturn_proto::senders::{Format, Point, Points};
 use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(60);
-const RECORDED: &str = "../../shared/agent";
-
-fn recorded(file: &str) -> Result<Value> {
-    let path = format!("{RECORDED}/{file}");
-    Ok(serde_json::from_str(&std::fs::read_to_string(&path).context(path)?)?)
-}
 
 fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)

@@ -14,8 +14,10 @@ use saturn_proto::report::ArchiveReport;
 const MINUTE: i64 = 60_000;
 const DAY: i64 = 24 * 60 * MINUTE;
 const JOBS: [&str; 6] = ["api", "cart", "mail", "pay", "search", "shop"];
-/// Samples are archived once a merge has their day, and both look around once a minute.
-const ARCHIVED_WITHIN: Duration = Duration::from_secs(300);
+const ARCHIVED_WITHIN: Duration = Duration::from_secs(90);
+/// Samples are archived once a compaction has their day.
+const INTERVALS: [(&str, Duration); 2] =
+    [("maintenance", Duration::from_secs(1)), ("archive", Duration::from_secs(2))];
 
 /// A file with the key of an archive.
 fn key_file(folder: &Path) -> Result<String> {

@@ -12,12 +12,23 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// A node that hears from the others must know within this time that a key is revoked.
 const REVOKED_WITHIN: Duration = Duration::from_secs(10);
 /// A node that hears from nobody refuses changes after a minute.
-const CUT_OFF_AFTER: Duration = Duration::from_secs(75);
+const CUT_OFF_AFTER: Duration = Duration::from_secs(15);
 
 /// Nodes that let nobody in without a credential.
 pub(crate) async fn closed(nodes: usize) -> Result<Cluster> {
+    closed_with(nodes, &[]).await
+}
+
+/// The same with shorter intervals: see `ClusterOptions`.
+pub(crate) async fn closed_with(nodes: usize, intervals: &[(&'static str, Duration)]) -> Result<Cluster> {
     let extra_args = vec!["--http.allow-anonymous=false".to_owned(), "--web.enable-admin-api".to_owned()];
-    let options = ClusterOptions { nodes, with_secret: true, extra_args, ..ClusterOptions::default() };
+    let options = ClusterOptions {
+        nodes,
+        with_secret: true,
+        extra_args,
+        intervals: intervals.to_vec(),
+        ..ClusterOptions::default()
+    };
     Cluster::start_with(options).await
 }
 
@@ -105,7 +116,7 @@ async fn a_key_allows_what_it_says_and_nothing_else() -> Result<()> {
 
 #[tokio::test]
 async fn keys_end_on_all_nodes_and_a_node_that_is_cut_off_changes_nothing() -> Result<()> {
-    let mut cluster = closed(3).await?;
+    let mut cluster = closed_with(3, &[("key_cut_off", CUT_OFF_AFTER)]).await?;
     cluster.tolerate(Tolerance::Warnings);
     let writer = create(&cluster, &["--scope", "write", "--tenant", "a"])?;
     let admin = create(&cluster, &["--scope", "admin", "--scope", "read", "--all-tenants"])?;
@@ -148,7 +159,7 @@ async fn keys_end_on_all_nodes_and_a_node_that_is_cut_off_changes_nothing() -> R
     cluster.kill9(0)?;
     cluster.kill9(1)?;
     let admin = Holder { cluster: &cluster, key: admin };
-    eventually("the third node refuses changes", CUT_OFF_AFTER, async || {
+    eventually("the third node refuses changes", CUT_OFF_AFTER + Duration::from_secs(15), async || {
         let (status, text) = admin.ask(2, "/api/v1/admin/keys").await?;
         Ok((status == 503 && text.contains("over a minute")).then_some(()))
     })

@@ -13,9 +13,10 @@ use axum::http::Uri;
 use axum::{Json, Router};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saturn_chaos_tests::{Agent, Process, free_ports, peer_binary};
+use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
-use super::{Receiver, STALE, free_address, items, pairs, recorded, serve, status_has, target, text, until};
+use super::{Receiver, STALE, free_address, items, pairs, serve, status_has, target, text, until};
 
 fn dns_name(name: &str) -> Vec<u8> {
     name.split('.').flat_map(|part| [&[part.len() as u8], part.as_bytes()].concat()).collect()
@@ -120,8 +121,8 @@ fn is_same(ours: &Value, theirs: &Value) -> bool {
 }
 
 #[tokio::test]
-async fn recorded_answers_give_the_targets_of_prometheus_and_vmagent() -> Result<()> {
-    let (all, agent) = (recorded("discovery_cases.json")?, Agent::new(json!({}))?);
+async fn conformance_answers_give_the_targets_of_prometheus_and_vmagent() -> Result<()> {
+    let (all, agent) = (conformance::json("agent/discovery_cases.json"), Agent::new(json!({}))?);
     let ((_zookeeper, zookeeper), dns) =
         (start_zookeeper(agent.folder()).await?, name_server(all["answers"]["dns"].clone()).await?);
     create_nodes(&zookeeper, &all["zookeeper"])?;
@@ -136,6 +137,7 @@ async fn recorded_answers_give_the_targets_of_prometheus_and_vmagent() -> Result
         let answer = async move |uri: Uri| Json(answers[format!("{port}{}", uri.path())].clone());
         cases = cases.replace(&format!("127.0.0.1:{port}"), &serve(Router::new().fallback(answer)).await?);
     }
+    conformance::assert_compared(items(&all["cases"]).len(), 1);
     for case in serde_json::from_str::<Vec<Value>>(&cases)? {
         agent.configure(json!({"scrape_configs": [serde_saphyr::from_str::<Value>(&format!("job_name: j\n{}", text(&case["config"])))?]}))?;
         let (ours, theirs): (Value, _) =

@@ -14,12 +14,17 @@ use crate::tools::pages::travel;
 /// Those who name no tenant have this one.
 const TENANT: &str = "anonymous";
 
-/// With times that are about 20 times shorter than the default ones, unless `SATURN_TEST_REAL_TIME` is set.
+/// With the default times, all agents return from a wrong configuration within this time.
+const ROLLED_BACK_WITHIN: Duration = Duration::from_mins(4);
+
+/// How many times shorter than the default ones the agents' times are.
+fn time_scale() -> u32 {
+    if std::env::var_os("SATURN_TEST_REAL_TIME").is_some() { 1 } else { 15 }
+}
+
 fn start(cluster: &Cluster, number: usize) -> Result<Agent> {
-    let mut settings = match std::env::var_os("SATURN_TEST_REAL_TIME") {
-        Some(_) => json!({}),
-        None => json!({"interval": "750ms", "heartbeat_interval": "3s", "remote": {"probation": "9s"}}),
-    };
+    let scaled = |seconds: u32| format!("{}ms", seconds * 1000 / time_scale());
+    let mut settings = json!({"interval": scaled(15), "heartbeat_interval": scaled(60), "remote": {"probation": scaled(150)}});
     settings["endpoints"] = (0..cluster.size()).map(|index| cluster.url(index)).collect();
     (settings["instance"], settings["host"]) =
         (format!("host-{number:02}").into(), json!({"profile": "small"}));
@@ -72,7 +77,7 @@ async fn twenty_agents_return_from_a_wrong_configuration_and_the_page_says_why()
     })
     .await?;
     println!("all 20 agents were back after {:.0?}", began.elapsed());
-    ensure!(began.elapsed() < Duration::from_mins(4));
+    ensure!(began.elapsed() < ROLLED_BACK_WITHIN / time_scale());
     fleet_is(&cluster, "all targets are up again", all_keep_the_good_one).await?;
     let listed = cluster.saturnctl(0, &["agents", "config", "ls"])?;
     ensure!(listed.contains("job web has 0 targets up, and had 1"), "{listed}");

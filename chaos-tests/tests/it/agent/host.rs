@@ -7,9 +7,10 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{Agent, NodeExporter};
 use saturn_proto::prometheus::exposition::Line;
+use saturn_test_support::conformance;
 use serde_json::json;
 
-use super::{RECORDED, Receiver, items, recorded, text, until};
+use super::{Receiver, items, text, until};
 
 /// What the agent has of the fixtures, all of it.
 const COLLECTED: &str = "arp bonding boot context cooling cpu_core cpu_guest cpu_package cpu_scaling cpu_seconds disk \
@@ -43,12 +44,14 @@ fn ensure_same(ours: &str, theirs: &Path, is_compared: impl Fn(&str) -> bool) ->
 }
 
 #[tokio::test]
-async fn the_fixtures_give_what_node_exporter_makes_of_them() -> Result<()> {
+async fn conformance_the_fixtures_give_what_node_exporter_makes_of_them() -> Result<()> {
     let agent = Agent::new(json!({}))?;
     let root = agent.folder();
     ensure!(
         Command::new("tar")
-            .args(["xzf", &format!("{RECORDED}/host_fixtures.tar.gz"), "-C"])
+            .arg("xzf")
+            .arg(conformance::path("agent/host_fixtures.tar.gz"))
+            .arg("-C")
             .arg(root)
             .status()?
             .success()
@@ -68,7 +71,7 @@ async fn the_fixtures_give_what_node_exporter_makes_of_them() -> Result<()> {
             || series.starts_with("testmetric");
         is_collected && !NOT_COMPARED.iter().any(|part| series.contains(part))
     })?;
-    ensure!(compared > 1000, "{compared}");
+    conformance::assert_compared(compared, 1);
     for file in std::fs::read_dir(root.join("textfile"))? {
         let file = file?;
         let Some(name) =
@@ -90,8 +93,9 @@ async fn the_fixtures_give_what_node_exporter_makes_of_them() -> Result<()> {
 }
 
 #[tokio::test]
-async fn this_host_looks_as_it_does_to_node_exporter() -> Result<()> {
-    let (agent, known) = (Agent::new(json!({}))?, recorded("host_metrics.json")?);
+async fn conformance_this_host_looks_as_it_does_to_node_exporter() -> Result<()> {
+    let (agent, known) = (Agent::new(json!({}))?, conformance::json("agent/host_metrics.json"));
+    conformance::assert_compared(items(&known).len(), 1);
     let exporter = NodeExporter::start(agent.folder()).await?;
     let scrape = async || {
         anyhow::Ok(samples(

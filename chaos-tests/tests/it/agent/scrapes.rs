@@ -14,9 +14,10 @@ use parking_lot::Mutex;
 use saturn_chaos_tests::{Agent, Process, SaturnBinaries, Signal, now_ms, peer_binary};
 use saturn_model::Labels;
 use saturn_proto::senders::{Point, Value as Sample};
+use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
-use super::{Receiver, STALE, free_address, items, pairs, recorded, serve, status_has, target, text, until};
+use super::{Receiver, STALE, free_address, items, pairs, serve, status_has, target, text, until};
 
 /// The headers of all requests by their paths, with `:query`.
 type Requests = Arc<Mutex<BTreeMap<String, Vec<Value>>>>;
@@ -137,11 +138,12 @@ fn check_scrapes(case: &Value, receiver: &Receiver, log: &str, now: i64) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn recorded_scrapes_give_what_prometheus_made_of_them() -> Result<()> {
+async fn conformance_scrapes_give_what_prometheus_made_of_them() -> Result<()> {
     let (cases, requests, now) =
-        (Arc::new(recorded("scrape_cases.json")?), Requests::default(), now_ms() - 5000);
+        (Arc::new(conformance::json("agent/scrape_cases.json")), Requests::default(), now_ms() - 5000);
     let (address, receiver) =
         (recorded_targets(Arc::clone(&cases), Arc::clone(&requests), now).await?, Receiver::start().await?);
+    conformance::assert_compared(items(&cases).len(), 1);
     let (invalid, valid): (Vec<_>, Vec<_>) =
         items(&cases).iter().partition(|case| case["config_error"].is_string());
     for case in invalid {

@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, Tolerance, eventually, now_ms};
+use saturn_test_support::conformance;
 use serde_json::Value;
 
 use super::set_rules;
 
-const RECORDED: &str = "../../shared/alerting/recorded/ruler-config-api.json";
 /// What Saturn does otherwise: it refuses unknown keys, and has no limit for the rules of a group.
 const DIFFERENT: [&str; 2] = ["unknown key", "limit of 3 rules"];
 
@@ -34,12 +34,9 @@ fn comparable(text: &str) -> Result<Value> {
 }
 
 #[tokio::test]
-async fn rules_and_configurations_are_managed_as_in_cortex() -> Result<()> {
-    let Ok(recorded) = std::fs::read_to_string(RECORDED) else {
-        ensure!(std::env::var_os("CI").is_none(), "{RECORDED} is missing, and CI is set");
-        return Ok(());
-    };
-    let recorded: Vec<Value> = serde_json::from_str(&recorded)?;
+async fn conformance_rules_and_configurations_are_managed_as_in_cortex() -> Result<()> {
+    let recorded: Vec<Value> =
+        serde_json::from_value(conformance::json("alerting/recorded/ruler-config-api.json"))?;
     let mut cluster = Cluster::start(1).await?;
     cluster.tolerate(Tolerance::Warnings);
     let endpoint = cluster.endpoint(0, "team-a");
@@ -69,7 +66,7 @@ async fn rules_and_configurations_are_managed_as_in_cortex() -> Result<()> {
         }
         compared += 1;
     }
-    ensure!(compared > 25, "only {compared} requests were compared");
+    conformance::assert_compared(compared, 1);
     cluster.finish().await
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::placement::shard_leaders;
-use saturn_chaos_tests::{Cluster, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually, now_ms};
 use saturn_model::{Fingerprint, TenantId};
 
 use super::{Inbox, configure, set_rules, signal};
@@ -16,7 +16,12 @@ const PROMISED_MS: i64 = 30_000;
 
 #[tokio::test]
 async fn people_hear_within_half_a_minute_though_a_node_dies() -> Result<()> {
-    let mut cluster = Cluster::start(3).await?;
+    let mut cluster = Cluster::start_with(ClusterOptions {
+        nodes: 3,
+        with_default_shards: true,
+        ..ClusterOptions::default()
+    })
+    .await?;
     cluster.tolerate(Tolerance::Warnings);
     // The node that notifies dies, while rules of a third of the alerts are evaluated there, too.
     let leaders = shard_leaders(&cluster, 0).await?;

@@ -38,7 +38,8 @@ async fn a_link_acknowledges_once_somebody_says_so() -> Result<()> {
     .await?;
 
     let form = [("by", "Ann".to_owned()), ("comment", "a new disk".to_owned()), ("for", "1h".to_owned())];
-    let forged = format!("{}x{}", &path[..path.len() - 10], &path[path.len() - 9..]);
+    let (start, end) = path.split_at(path.len() - 10);
+    let forged = format!("{start}{}{}", if end.starts_with('x') { 'y' } else { 'x' }, &end[1..]);
     ensure!(anybody.post_form(&forged, &form).await?.status == 403, "a forged link counts");
     let long = [("by", "Ann".to_owned()), ("comment", "x".repeat(2000))];
     let refused = anybody.post_form(path, &long).await?;

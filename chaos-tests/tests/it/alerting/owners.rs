@@ -163,7 +163,8 @@ async fn the_next_owner_tells_at_once_what_is_stored() -> Result<()> {
 
 #[tokio::test]
 async fn a_minority_notifies_nobody() -> Result<()> {
-    let mut trial = Trial::start(SHARDS, GROUPS, "1s").await?;
+    // With one shard, one node evaluates the rule and notifies.
+    let mut trial = Trial::start(1, GROUPS, "1s").await?;
     let endpoint = trial.cluster.endpoint(0, TENANT);
     let rule = "{alert: Late, expr: 'signal{id=\"0\"} > 0', for: 8s}";
     set_rules(&endpoint, "ns", &format!("{{name: g0, interval: 1s, rules: [{rule}]}}")).await?;
@@ -173,8 +174,11 @@ async fn a_minority_notifies_nobody() -> Result<()> {
         Ok(alerts.to_string().contains("pending").then_some(()))
     })
     .await?;
-    trial.cluster.kill9(1)?;
-    trial.cluster.kill9(2)?;
+    // The leader stays: it has the pending alert, and must not send it alone.
+    let leader = *shard_leaders(&trial.cluster, 0).await?.first().context("the shard has no leader")?;
+    for follower in (0..3).filter(|node| *node != leader) {
+        trial.cluster.kill9(follower)?;
+    }
     tokio::time::sleep(Duration::from_secs(20)).await;
     ensure!(trial.inbox.told().is_empty(), "{:?}", trial.inbox.told());
     trial.cluster.restart_all().await?;
@@ -185,42 +189,54 @@ async fn a_minority_notifies_nobody() -> Result<()> {
     trial.cluster.finish().await
 }
 
-/// A node that was started anew leads nothing. It takes over rules if the others have too many.
-#[tokio::test]
-async fn busy_nodes_pass_rules_on() -> Result<()> {
-    let extra_args = [format!("--cluster.shards={}", 4 * SHARDS), "--alerting.evaluations=1".to_owned()];
-    let options = ClusterOptions { nodes: 3, extra_args: extra_args.into(), ..ClusterOptions::default() };
-    let mut cluster = Cluster::start_with(options).await?;
-    cluster.tolerate(Tolerance::Warnings);
-    // How many shards the node leads that will be started anew; unknown while some shard has no leader.
-    let led = async |cluster: &Cluster| {
-        let leaders = shard_leaders(cluster, 0).await?;
-        let are_all_known = leaders.len() == usize::from(4 * SHARDS);
-        Ok::<_, anyhow::Error>(are_all_known.then(|| leaders.iter().filter(|leader| **leader == 1).count()))
-    };
-    eventually("all groups have leaders", LIMIT, async || led(&cluster).await).await?;
-    cluster.kill9(1)?;
-    eventually("the others lead all groups", LIMIT, async || {
-        Ok(led(&cluster).await?.filter(|led| *led == 0))
-    })
-    .await?;
-    cluster.restart(1).await?;
-    let endpoint = cluster.endpoint(0, TENANT);
-    // Twice as much work as two nodes have time for, however fast the machine is.
-    let query = "count_over_time(vector(1)[1h:10ms])";
-    let began = Instant::now();
-    for _ in 0..10 {
-        endpoint.data("/api/v1/query", &[("query", query)]).await?;
+mod timing {
+    use super::*;
+
+    /// A node that was started anew leads nothing. It takes over rules if the others have too many.
+    #[tokio::test]
+    async fn busy_nodes_pass_rules_on() -> Result<()> {
+        let extra_args = [format!("--cluster.shards={}", 4 * SHARDS), "--alerting.evaluations=1".to_owned()];
+        let intervals = vec![("rule_balancing", Duration::from_secs(3))];
+        let options = ClusterOptions {
+            nodes: 3,
+            extra_args: extra_args.into(),
+            intervals,
+            ..ClusterOptions::default()
+        };
+        let mut cluster = Cluster::start_with(options).await?;
+        cluster.tolerate(Tolerance::Warnings);
+        // How many shards the node leads that will be started anew; unknown while some shard has no leader.
+        let led = async |cluster: &Cluster| {
+            let leaders = shard_leaders(cluster, 0).await?;
+            let are_all_known = leaders.len() == usize::from(4 * SHARDS);
+            Ok::<_, anyhow::Error>(
+                are_all_known.then(|| leaders.iter().filter(|leader| **leader == 1).count()),
+            )
+        };
+        eventually("all groups have leaders", LIMIT, async || led(&cluster).await).await?;
+        cluster.kill9(1)?;
+        eventually("the others lead all groups", LIMIT, async || {
+            Ok(led(&cluster).await?.filter(|led| *led == 0))
+        })
+        .await?;
+        cluster.restart(1).await?;
+        let endpoint = cluster.endpoint(0, TENANT);
+        // Twice as much work as two nodes have time for, however fast the machine is.
+        let query = "count_over_time(vector(1)[1h:10ms])";
+        let began = Instant::now();
+        for _ in 0..10 {
+            endpoint.data("/api/v1/query", &[("query", query)]).await?;
+        }
+        let groups = (10.0 * 4.0 / began.elapsed().as_secs_f64()) as usize;
+        for group in 0..groups {
+            let rule = format!("{{record: 'x:count', expr: '{query}'}}");
+            set_rules(&endpoint, "ns", &format!("{{name: g{group}, interval: 1s, rules: [{rule}]}}")).await?;
+        }
+        ensure!(led(&cluster).await? == Some(0), "the node leads already");
+        eventually("the node has taken over rules", 2 * LIMIT, async || {
+            Ok(led(&cluster).await?.filter(|led| *led > 0))
+        })
+        .await?;
+        cluster.finish().await
     }
-    let groups = (10.0 * 4.0 / began.elapsed().as_secs_f64()) as usize;
-    for group in 0..groups {
-        let rule = format!("{{record: 'x:count', expr: '{query}'}}");
-        set_rules(&endpoint, "ns", &format!("{{name: g{group}, interval: 1s, rules: [{rule}]}}")).await?;
-    }
-    ensure!(led(&cluster).await? == Some(0), "the node leads already");
-    eventually("the node has taken over rules", 2 * LIMIT, async || {
-        Ok(led(&cluster).await?.filter(|led| *led > 0))
-    })
-    .await?;
-    cluster.finish().await
 }

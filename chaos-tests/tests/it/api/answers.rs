@@ -141,7 +141,7 @@ async fn ask_for(
 }
 
 /// A counter of all nodes together, since they started.
-async fn count(cluster: &Cluster, name: &str) -> Result<f64> {
+pub(crate) async fn count(cluster: &Cluster, name: &str) -> Result<f64> {
     count_of(cluster, 0..cluster.size(), name).await
 }
 

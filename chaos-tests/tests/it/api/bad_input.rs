@@ -84,7 +84,7 @@ fn invalid_series(now: i64) -> Vec<(&'static str, Series)> {
             "bad_same_pair",
             Series::new(&[("__name__", "bad_same_pair"), ("a", "1"), ("a", "1")], &[(now, 1.0)]),
         ),
-        ("bad_unsorted", Series::new(&[("__name__", "bad_unsorted"), ("b", "1"), ("a", "2")], &[(now, 1.0)])),
+        ("bad_apart", Series::new(&[("b", "1"), ("__name__", "bad_apart"), ("b", "2")], &[(now, 1.0)])),
         ("bad_empty", Series::new(&[("", "x"), ("__name__", "bad_empty")], &[(now, 1.0)])),
         ("bad_nameless", Series::new(&[("bad_nameless", "1")], &[(now, 1.0)])),
         ("bad_future", Series::new(&[("__name__", "bad_future")], &[(now + day_ms, 1.0)])),

@@ -1,12 +1,13 @@
 //! What clients of Prometheus's API rely on: its description, and what Grafana asks for.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, eventually, now_ms};
+use saturn_test_support::conformance;
 
 use crate::alerting::set_rules;
 
@@ -21,12 +22,8 @@ async fn with_samples(endpoint: &Endpoint) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_answer_is_as_prometheus_describes_it() -> Result<()> {
-    let description = PathBuf::from("../../shared/spec/prometheus-openapi-3.1.yaml");
-    if !description.exists() {
-        ensure!(std::env::var_os("CI").is_none(), "{} is missing, and CI must use it", description.display());
-        return Ok(());
-    }
+async fn conformance_each_answer_is_as_prometheus_describes_it() -> Result<()> {
+    let description = conformance::path("spec/prometheus-openapi-3.1.yaml");
     let extra_args = vec!["--web.enable-admin-api".to_owned()];
     let cluster =
         Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
@@ -45,6 +42,8 @@ async fn each_answer_is_as_prometheus_describes_it() -> Result<()> {
     let output = command.output().context("`make test-deps` installs Python's packages")?;
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{text}");
+    let (requests, _) = text.split_once(" requests").context("the script prints a count")?;
+    conformance::assert_compared(requests.parse()?, 1);
     cluster.finish().await
 }
 

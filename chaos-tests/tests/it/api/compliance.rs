@@ -1,14 +1,13 @@
 //! The public compliance queries: Saturn's answers equal those of a real Prometheus that fed it.
 //!
-//! The queries are read from the folder beside the checkout where it is present; CI has it and fails without.
 //! Debian's Prometheus is 2.42. Where today's rules differ from its, the query is listed below with the rule.
 
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{Cluster, Exporter, Prometheus, PrometheusOptions, Tolerance, eventually, now_ms};
+use saturn_test_support::conformance;
 use serde_json::Value;
 
 use crate::api::queries::settled_time_ms;
@@ -23,18 +22,9 @@ const OLDER_RULES: [(&str, &str); 1] = [(
     "any UTF-8 text is a label name since Prometheus 3.0: the call is valid and changes nothing",
 )];
 
-fn queries_file() -> Option<PathBuf> {
-    let file = PathBuf::from("../../shared/compliance/queries.json");
-    file.exists().then_some(file)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_equal_prometheus_on_the_compliance_queries() -> Result<()> {
-    let Some(queries) = queries_file() else {
-        ensure!(std::env::var_os("CI").is_none(), "the compliance queries are missing, and CI must run them");
-        println!("no compliance queries beside the checkout: nothing compared");
-        return Ok(());
-    };
+async fn conformance_answers_equal_prometheus_on_the_compliance_queries() -> Result<()> {
+    let queries = conformance::path("compliance/queries.json");
     let mut cluster = Cluster::start(3).await?;
     cluster.tolerate(Tolerance::Quiet);
     let exporters = [Exporter::demo(1).await?, Exporter::demo(2).await?];
@@ -86,7 +76,7 @@ async fn answers_equal_prometheus_on_the_compliance_queries() -> Result<()> {
         .filter(|verdict| !verdict["difference"].is_null() && !is_older_rule(&verdict["expr"]))
         .map(|verdict| format!("{}: {}", verdict["expr"], verdict["difference"]))
         .collect();
-    println!("{} of {} queries agree", verdicts.len() - unexpected.len() - OLDER_RULES.len(), verdicts.len());
+    conformance::assert_compared(verdicts.len(), 1);
     ensure!(unexpected.is_empty(), "{} queries differ:\n{}", unexpected.len(), unexpected.join("\n"));
     for (query, rule) in OLDER_RULES {
         let answer = endpoint.query(query, end_ms).await?.complete();

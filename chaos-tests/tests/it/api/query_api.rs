@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Answer, Cluster, Endpoint, now_ms};
+use saturn_chaos_tests::{Answer, Cluster, ClusterOptions, Endpoint, now_ms};
 use serde_json::{Value, json};
 
 /// First bytes of a zstd frame.
@@ -70,7 +70,12 @@ async fn statistics_say_what_a_query_read() -> Result<()> {
 
 #[tokio::test]
 async fn the_server_describes_itself() -> Result<()> {
-    let cluster = Cluster::start(1).await?;
+    let cluster = Cluster::start_with(ClusterOptions {
+        nodes: 1,
+        with_default_shards: true,
+        ..ClusterOptions::default()
+    })
+    .await?;
     let endpoint = cluster.endpoint(0, "status");
     let now = now_ms();
     write_counters(&endpoint, 30, now).await?;

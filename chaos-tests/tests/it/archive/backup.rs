@@ -9,10 +9,9 @@ use saturn_chaos_tests::{
     Answer, Cluster, ClusterOptions, Endpoint, ObjectStore, Tolerance, eventually, now_ms,
 };
 
-use super::{DAY, DAYS, MINUTE, archived, fill, first_day, key_file};
+use super::{DAY, DAYS, INTERVALS, MINUTE, archived, fill, first_day, key_file};
 
-/// Maintenance runs every minute; the first round may still merge.
-const EXPIRED_WITHIN: Duration = Duration::from_secs(200);
+const EXPIRED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Where the archive is, and who may read it.
 struct Place {
@@ -38,8 +37,14 @@ impl Place {
             format!("--archive.key-file={}", self.key),
         ];
         let environment = self.environment.clone();
-        let options =
-            ClusterOptions { nodes: 3, zones: 3, environment, extra_args, ..ClusterOptions::default() };
+        let options = ClusterOptions {
+            nodes: 3,
+            zones: 3,
+            environment,
+            extra_args,
+            intervals: INTERVALS.into(),
+            ..ClusterOptions::default()
+        };
         let mut cluster = Cluster::start_with(options).await?;
         cluster.tolerate(Tolerance::Warnings);
         Ok(cluster)
@@ -114,9 +119,12 @@ async fn old_samples_are_read_in_the_archive_and_a_lost_cluster_comes_back() -> 
     for index in 0..3 {
         let endpoint = old(&cluster, index);
         eventually("samples are gone from the nodes", EXPIRED_WITHIN, async || {
-            let odd = first_day() + DAY + 17 * MINUTE + 123;
-            let answer = endpoint.query("max_over_time(load{job=\"shop\"}[5m])", odd).await?;
-            Ok(answer.warnings.iter().any(|warning| warning.contains("resolution of 30m")).then_some(()))
+            for day in 0..DAYS {
+                let odd = first_day() + day * DAY + 617 * MINUTE + 123;
+                let answer = endpoint.query("max_over_time(load[5m])", odd).await?;
+                ensure!(answer.warnings.iter().any(|warning| warning.contains("resolution of 30m")), "day {day}");
+            }
+            Ok(Some(()))
         })
         .await?;
     }

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually, peer_binary};
 use saturn_ring::steps::ARCHIVE_STEPS;
 
-use super::{DAY, DAYS, JOBS, archived, fill, first_day, key_file};
+use super::{DAY, DAYS, INTERVALS, JOBS, archived, fill, first_day, key_file};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
@@ -20,8 +20,13 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
         format!("--archive.url={bucket}"),
         format!("--archive.key-file={key}"),
     ];
-    let mut cluster =
-        Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
+    let mut cluster = Cluster::start_with(ClusterOptions {
+        nodes: 1,
+        extra_args,
+        intervals: INTERVALS.into(),
+        ..ClusterOptions::default()
+    })
+    .await?;
     cluster.tolerate(Tolerance::Warnings);
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "old", "open_table=yes"])?;
     let old = cluster.endpoint(0, "old");

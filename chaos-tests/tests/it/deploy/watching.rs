@@ -281,6 +281,8 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     })
     .await?;
     expect_test::expect_file!["../../../../docs/reference/metrics.md"].assert_eq(&reference(&all));
+    let types = all.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    saturn_test_support::interface::check("metrics", types.map(str::to_owned));
 
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), &exposition)?;
@@ -291,7 +293,9 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
 #[tokio::test]
 async fn each_panel_shows_something_on_the_demo() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let (mut demo, url) = demo::started(&folder.path().join("data")).await?;
+    let intervals =
+        ["usage", "maintenance", "archive", "demo_failure"].map(|name| (name, Duration::from_secs(5)));
+    let (mut demo, url) = demo::started(&folder.path().join("data"), &intervals).await?;
     let endpoint = Endpoint::of_tenant(&url, "demo");
     for (panel, query) in panel_queries()? {
         let (job, tenant) = match panel.split('.').next() {

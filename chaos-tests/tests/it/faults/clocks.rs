@@ -10,8 +10,6 @@ const TENANT: &str = "clocks";
 const HOUR: Duration = Duration::from_secs(3600);
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 const LIMIT: Duration = Duration::from_secs(30);
-/// Maintenance runs every minute.
-const MAINTENANCE: Duration = Duration::from_secs(63);
 /// Samples of the past that lie in table files.
 const FLUSHED: i64 = 100;
 const DAY_MS: i64 = 86_400_000;
@@ -23,15 +21,12 @@ async fn write(cluster: &Cluster, index: usize, name: &str, samples: &[(i64, f64
     Ok(())
 }
 
-/// Writes old samples, and has them flushed: a deletion flushes what it finds.
+/// Writes old samples, and has them flushed.
 async fn fill(cluster: &Cluster, now: i64) -> Result<()> {
     let old: Vec<(i64, f64)> = (0..FLUSHED).map(|i| (now - 3 * DAY_MS + i * 1000, 1.0)).collect();
     write(cluster, 0, "old", &old).await?;
-    write(cluster, 0, "deleted", &old).await?;
-    let form = [("match[]", "deleted".to_owned())];
-    let reply = cluster.endpoint(0, TENANT).post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
-    ensure!(reply.status == 204, "{reply:?}");
-    Ok(())
+    saturn_chaos_tests::placement::equal_replicas(cluster, &[0, 1, 2]).await?;
+    cluster.flush_and_compact().await
 }
 
 /// Every node takes writes of now, finds them when it is asked for now, and has all old samples.
@@ -96,9 +91,11 @@ async fn jump(nodes: &[usize]) -> Result<Cluster> {
         set(&cluster, nodes, Faults::default())?;
     }
     set(&cluster, nodes, Faults::clock(YEAR, 1))?;
-    tokio::time::sleep(MAINTENANCE).await;
-    check(&cluster, "by_a_year").await?;
+    // Before the nodes have compared their clocks, and after.
+    cluster.flush_and_compact().await?;
     doctor_names(&cluster, nodes).await?;
+    cluster.flush_and_compact().await?;
+    check(&cluster, "by_a_year").await?;
     ensure!(expired(&cluster).await? == 0.0, "{nodes:?}: retention went by a clock that nobody confirmed");
     Ok(cluster)
 }
@@ -115,7 +112,8 @@ async fn clocks_that_jump_cost_nothing() -> Result<()> {
     // The operator says that they are: then the samples are a year old.
     let text = cluster.saturnctl(0, &["clock", "confirm"])?;
     ensure!(text.lines().count() == 3, "{text}");
-    eventually("retention goes by the confirmed clocks", MAINTENANCE + LIMIT, async || {
+    eventually("retention goes by the confirmed clocks", LIMIT, async || {
+        cluster.flush_and_compact().await?;
         Ok((expired(&cluster).await? > 0.0).then_some(()))
     })
     .await?;

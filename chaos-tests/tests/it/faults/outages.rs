@@ -21,24 +21,6 @@ async fn write(cluster: &Cluster, index: usize, time_ms: i64) -> Result<()> {
     Ok(())
 }
 
-/// The last part of an answer between nodes once waited for the network to acknowledge the one before: 40 ms a query.
-#[tokio::test]
-async fn a_small_query_is_fast() -> Result<()> {
-    let cluster = Cluster::start(3).await?;
-    let now = now_ms();
-    write(&cluster, 0, now).await?;
-    let endpoint = cluster.endpoint(0, TENANT);
-    let mut times = Vec::new();
-    for _ in 0..50 {
-        let started = Instant::now();
-        endpoint.query("m{i=\"7\"}", now + 1000).await?.complete()?;
-        times.push(started.elapsed());
-    }
-    times.sort_unstable();
-    ensure!(times[25] < Duration::from_millis(25), "half of the queries take longer than {:?}", times[25]);
-    cluster.finish().await
-}
-
 /// With two of three nodes dead, the third one shows what it has, and says that it may be less than all.
 #[tokio::test]
 async fn one_replica_is_enough_to_see() -> Result<()> {
@@ -170,4 +152,30 @@ fn packets_are_dropped_one_way() -> Result<()> {
         listener.recv_from(&mut buffer)?;
         Ok(())
     })
+}
+
+mod timing {
+    use super::*;
+
+    /// The last part of an answer between nodes once waited for the network to acknowledge the one before: 40 ms a query.
+    #[tokio::test]
+    async fn a_small_query_is_fast() -> Result<()> {
+        let cluster = Cluster::start(3).await?;
+        let now = now_ms();
+        write(&cluster, 0, now).await?;
+        let endpoint = cluster.endpoint(0, TENANT);
+        let mut times = Vec::new();
+        for _ in 0..50 {
+            let started = Instant::now();
+            endpoint.query("m{i=\"7\"}", now + 1000).await?.complete()?;
+            times.push(started.elapsed());
+        }
+        times.sort_unstable();
+        ensure!(
+            times[25] < Duration::from_millis(25),
+            "half of the queries take longer than {:?}",
+            times[25]
+        );
+        cluster.finish().await
+    }
 }

@@ -11,55 +11,6 @@ use saturn_chaos_tests::{Cluster, Endpoint, Signal, Tolerance, now_ms};
 
 const MIB: u64 = 1 << 20;
 
-#[tokio::test]
-async fn a_small_node_outlives_heavy_queries_and_silent_clients() -> Result<()> {
-    let mut victim = Victim::start(512 * MIB, 20_000).await?;
-    for (abuse, lasting) in
-        [(Abuse::HeavyQueries(50), 0), (Abuse::SilentWriters(100), 3), (Abuse::Idle(2000), 3)]
-    {
-        let bill = victim.suffer(abuse, Duration::from_secs(lasting)).await?;
-        ensure!(bill.accepted() >= 0.95, "{bill:?}");
-        if let Abuse::Idle(count) = abuse {
-            let [most, before] = bill.resident_bytes;
-            ensure!(most.saturating_sub(before) < count as u64 * 15_000, "{bill:?}");
-        }
-    }
-    victim.wait_connections(50, Duration::from_secs(20)).await?;
-    victim.finish().await
-}
-
-/// One sender at each node, each as fast as it can. One node stands still for most of the time, and gets all that the others
-/// take: its own sender must get its share all the same.
-///
-/// Each stop is longer than the 200 ms after which a node asks the others to wait. With shorter ones it asks only if it falls
-/// behind, and that depends on the machine.
-#[tokio::test]
-async fn the_slowest_node_is_not_starved() -> Result<()> {
-    let mut cluster = Cluster::start(3).await?;
-    cluster.tolerate(Tolerance::Warnings);
-    // Until the others have heard of it, they are ahead.
-    let [begin, end] = [10, 20].map(|seconds| Instant::now() + Duration::from_secs(seconds));
-    let senders =
-        [0, 1, 2].map(|index| tokio::spawn(send(begin..end, cluster.endpoint(index, "senders"), index)));
-    let slowest = cluster.process(0)?;
-    while Instant::now() < end {
-        slowest.signal(Signal::Stop)?;
-        tokio::time::sleep(Duration::from_millis(240)).await;
-        slowest.signal(Signal::Continue)?;
-        tokio::time::sleep(Duration::from_millis(60)).await;
-    }
-    let mut accepted = Vec::new();
-    for sender in senders {
-        accepted.push(sender.await??);
-    }
-    let (least, most) = (accepted.iter().min(), accepted.iter().max());
-    ensure!(
-        least.map(|least| 2 * least) >= most.copied() && least > Some(&0),
-        "requests accepted: {accepted:?}"
-    );
-    cluster.finish().await
-}
-
 /// Sends until a span of time is over, and counts the requests that are accepted within it.
 async fn send(counted: Range<Instant>, endpoint: Endpoint, sender: usize) -> Result<usize> {
     let mut accepted = 0;
@@ -98,4 +49,57 @@ async fn remote_read_takes_no_large_body() -> Result<()> {
     let reply = endpoint.send(request).await?;
     ensure!(reply.status == 413, "{reply:?}");
     cluster.finish().await
+}
+
+mod timing {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_small_node_outlives_heavy_queries_and_silent_clients() -> Result<()> {
+        let mut victim = Victim::start(512 * MIB, 20_000).await?;
+        for (abuse, lasting) in
+            [(Abuse::HeavyQueries(50), 0), (Abuse::SilentWriters(100), 3), (Abuse::Idle(2000), 3)]
+        {
+            let bill = victim.suffer(abuse, Duration::from_secs(lasting)).await?;
+            ensure!(bill.accepted() >= 0.95, "{bill:?}");
+            if let Abuse::Idle(count) = abuse {
+                let [most, before] = bill.resident_bytes;
+                ensure!(most.saturating_sub(before) < count as u64 * 15_000, "{bill:?}");
+            }
+        }
+        victim.wait_connections(50, Duration::from_secs(20)).await?;
+        victim.finish().await
+    }
+
+    /// One sender at each node, each as fast as it can. One node stands still for most of the time, and gets all that the others
+    /// take: its own sender must get its share all the same.
+    ///
+    /// Each stop is longer than the 200 ms after which a node asks the others to wait. With shorter ones it asks only if it falls
+    /// behind, and that depends on the machine.
+    #[tokio::test]
+    async fn the_slowest_node_is_not_starved() -> Result<()> {
+        let mut cluster = Cluster::start(3).await?;
+        cluster.tolerate(Tolerance::Warnings);
+        // Until the others have heard of it, they are ahead.
+        let [begin, end] = [10, 20].map(|seconds| Instant::now() + Duration::from_secs(seconds));
+        let senders =
+            [0, 1, 2].map(|index| tokio::spawn(send(begin..end, cluster.endpoint(index, "senders"), index)));
+        let slowest = cluster.process(0)?;
+        while Instant::now() < end {
+            slowest.signal(Signal::Stop)?;
+            tokio::time::sleep(Duration::from_millis(240)).await;
+            slowest.signal(Signal::Continue)?;
+            tokio::time::sleep(Duration::from_millis(60)).await;
+        }
+        let mut accepted = Vec::new();
+        for sender in senders {
+            accepted.push(sender.await??);
+        }
+        let (least, most) = (accepted.iter().min(), accepted.iter().max());
+        ensure!(
+            least.map(|least| 2 * least) >= most.copied() && least > Some(&0),
+            "requests accepted: {accepted:?}"
+        );
+        cluster.finish().await
+    }
 }

@@ -1,7 +1,4 @@
-//! Data directories of nodes that wrote what earlier versions did.
-//!
-//! To add one when a format changes: stop a node of the old version, delete `LOG*`, `LOCK` and `OPTIONS*` in its data directory,
-//! and pack that.
+//! Single-node data directories of the first metadata levels. `compatibility/stored_data.rs` has the fixtures of later formats.
 
 use std::path::Path;
 use std::process::Command;

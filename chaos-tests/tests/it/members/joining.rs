@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -48,12 +49,11 @@ fn addresses(order: &[usize]) -> Vec<Ipv4Addr> {
 }
 
 /// Six nodes behind one name, whose addresses come in any order, and which start in any order.
-#[test]
-fn nodes_behind_one_name_form_one_cluster() -> Result<()> {
+fn form_one_cluster(seeds: Range<u64>) -> Result<()> {
     in_private_network(async |network| {
         let folder = tempfile::tempdir()?;
         let names = network.serve_names(folder.path())?;
-        for seed in 0..20 {
+        for seed in seeds {
             let mut dice = Dice(seed);
             let join = Some("saturn.test:7946".to_owned());
             let options = ClusterOptions { nodes: 6, own_addresses: true, join, ..ClusterOptions::default() };
@@ -78,6 +78,26 @@ fn nodes_behind_one_name_form_one_cluster() -> Result<()> {
         }
         Ok(())
     })
+}
+
+#[test]
+fn nodes_behind_one_name_form_one_cluster_1() -> Result<()> {
+    form_one_cluster(0..5)
+}
+
+#[test]
+fn nodes_behind_one_name_form_one_cluster_2() -> Result<()> {
+    form_one_cluster(5..10)
+}
+
+#[test]
+fn nodes_behind_one_name_form_one_cluster_3() -> Result<()> {
+    form_one_cluster(10..15)
+}
+
+#[test]
+fn nodes_behind_one_name_form_one_cluster_4() -> Result<()> {
+    form_one_cluster(15..20)
 }
 
 /// All nodes come back with new addresses while the name service is silent: they find each other once it answers.

@@ -220,14 +220,34 @@ impl Trial {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_dies_at_a_step_of_a_move_delays_it_and_no_more() -> Result<()> {
+/// Kills a participant at each of its steps, one move for each.
+async fn dies_at_each_step(participant: Participant) -> Result<()> {
     let mut trial = Trial::start().await?;
-    for (step, participant) in STEPS {
-        let doomed = trial.doom(step, *participant).await.context(*step)?;
+    for (step, _) in STEPS.iter().filter(|(_, whose)| *whose == participant) {
+        let doomed = trial.doom(step, participant).await.context(*step)?;
         trial.move_all(&[doomed], Deaths::All).await.context(*step)?;
     }
     trial.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_target_that_dies_only_delays_a_move() -> Result<()> {
+    dies_at_each_step(Participant::Target).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_that_dies_only_delays_a_move() -> Result<()> {
+    dies_at_each_step(Participant::Source).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_leader_that_dies_only_delays_a_move() -> Result<()> {
+    dies_at_each_step(Participant::GroupLeader).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebalancer_that_dies_only_delays_a_move() -> Result<()> {
+    dies_at_each_step(Participant::Rebalancer).await
 }
 
 /// Numbers that are the same each time.

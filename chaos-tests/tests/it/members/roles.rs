@@ -31,7 +31,8 @@ async fn write(cluster: &Cluster, node: usize, time: i64) -> Result<()> {
 /// The first node by id would form the cluster alone if it were a member.
 #[tokio::test]
 async fn frontends_come_and_go_and_store_nothing() -> Result<()> {
-    let mut cluster = Cluster::new(ClusterOptions { nodes: 4, ..ClusterOptions::default() })?;
+    let mut cluster =
+        Cluster::new(ClusterOptions { nodes: 4, with_default_shards: true, ..ClusterOptions::default() })?;
     cluster.add_arg(0, FRONTEND.to_owned());
     (0..4).try_for_each(|node| cluster.spawn(node))?;
     cluster.wait_ready().await?;

@@ -11,8 +11,7 @@ const TENANT: &str = "old";
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
-/// Maintenance runs every minute; the first round may still merge.
-const EXPIRED_WITHIN: Duration = Duration::from_secs(200);
+const EXPIRED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Counters with a sample each minute of two days, of which one is kept for a shorter time.
 async fn fill(endpoint: &Endpoint, from: i64) -> Result<()> {
@@ -25,12 +24,6 @@ async fn fill(endpoint: &Endpoint, from: i64) -> Result<()> {
             ensure!(reply.status == 204, "{reply:?}");
         }
     }
-    // A deletion flushes what it finds.
-    let form =
-        [("match[]", "{job=\"nobody\"}".to_owned()), ("match[]", "orders_total{job=\"debug\"}".to_owned())];
-    let form = [&form[..], &[("end", format!("{}", from / 1000 - 1))]].concat();
-    let reply = endpoint.post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
-    ensure!(reply.status == 204, "{reply:?}");
     Ok(())
 }
 
@@ -76,6 +69,7 @@ async fn old_days_answer_the_same_from_a_few_samples_on_new_nodes_too() -> Resul
     let old = cluster.endpoint(2, TENANT);
     let between = || old.query("rate(orders_total{job=\"shop\"}[5m])", from + DAY + 17 * MINUTE + 123);
     eventually("all samples are too old", EXPIRED_WITHIN, async || {
+        cluster.flush_and_compact().await?;
         let answer = between().await?;
         Ok(answer.warnings.iter().any(|warning| warning.contains("resolution of 30m")).then_some(()))
     })
@@ -83,6 +77,7 @@ async fn old_days_answer_the_same_from_a_few_samples_on_new_nodes_too() -> Resul
     // Three a minute; the last half-hour had as many.
     ensure!(between().await?.single()?.parse::<f64>()? == 0.05, "{:?}", between().await?);
     eventually("series that are kept for a shorter time are gone", EXPIRED_WITHIN, async || {
+        cluster.flush_and_compact().await?;
         let answer = old.query("count_over_time(orders_total{job=\"debug\"}[3d])", from + 2 * DAY).await?;
         Ok(answer.is_empty().then_some(()))
     })

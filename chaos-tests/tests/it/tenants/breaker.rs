@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, now_ms};
 use serde_json::Value;
 
 const KNOWN: usize = 3000;
@@ -20,7 +20,12 @@ fn requests(numbers: std::ops::Range<usize>) -> Vec<Series> {
 
 #[tokio::test]
 async fn known_series_go_on_and_the_label_is_named() -> Result<()> {
-    let cluster = Cluster::start(3).await?;
+    let cluster = Cluster::start_with(ClusterOptions {
+        nodes: 3,
+        with_default_shards: true,
+        ..ClusterOptions::default()
+    })
+    .await?;
     let (endpoint, known) = (cluster.endpoint(0, "demo"), requests(0..KNOWN));
     ensure!(endpoint.write(&known).await?.status == 204);
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "demo", &format!("series_max={SERIES_MAX}")])?;

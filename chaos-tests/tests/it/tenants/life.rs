@@ -8,14 +8,13 @@ use saturn_chaos_tests::remote_write::{Series, compress, encode};
 use saturn_chaos_tests::{eventually, now_ms};
 use serde_json::Value;
 
-use crate::access::keys::closed;
+use crate::access::keys::{closed, closed_with};
 
-/// Usage is written down once a minute.
-const USAGE_WITHIN: Duration = Duration::from_secs(90);
+const USAGE_WITHIN: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn a_tenant_comes_rests_and_goes() -> Result<()> {
-    let cluster = closed(3).await?;
+    let cluster = closed_with(3, &[("usage", Duration::from_secs(2))]).await?;
     let key = cluster.saturnctl(0, &["tenant", "create", "payments", "series_max=1000"])?.trim().to_owned();
     ensure!(cluster.saturnctl(0, &["tenant", "create", "payments"]).is_err(), "it is there already");
     let write = async |count: usize| {

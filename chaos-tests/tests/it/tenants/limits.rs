@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, Endpoint, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, eventually, now_ms};
 use serde_json::Value;
 
 /// A request that exceeds a limit.
@@ -45,8 +45,7 @@ const LIMITS: &[(&[&str], Excess, u16)] = &[
     (&["query_timeout=1ms"], Excess::Query("sum(sum_over_time(many[10m]))", 600), 503),
 ];
 
-/// Usage is written down once a minute, and looked at a minute later.
-const STORED_WITHIN: Duration = Duration::from_secs(150);
+const STORED_WITHIN: Duration = Duration::from_secs(30);
 /// `queries_running_max` makes queries wait, which the tests of the query frontend check.
 const TESTED_ELSEWHERE: &[&str] = &["queries_running_max"];
 
@@ -114,7 +113,12 @@ impl Excess {
 
 #[tokio::test]
 async fn every_limit_can_be_reached_and_its_refusal_names_it() -> Result<()> {
-    let cluster = Cluster::start(1).await?;
+    let cluster = Cluster::start_with(ClusterOptions {
+        nodes: 1,
+        intervals: vec![("usage", Duration::from_secs(1))],
+        ..ClusterOptions::default()
+    })
+    .await?;
     let endpoint = cluster.endpoint(0, "demo");
     let first = now_ms() - 600_000;
     let many: Vec<(i64, f64)> = (0..100_000).map(|i| (first + i * 6, i as f64)).collect();

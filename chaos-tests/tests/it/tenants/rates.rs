@@ -144,18 +144,22 @@ async fn hurry(endpoint: Endpoint, sender: String) -> Result<(usize, usize)> {
     Ok((stored, refused))
 }
 
-#[tokio::test]
-async fn a_node_with_too_much_to_do_says_when_to_come_back() -> Result<()> {
-    let cluster = Cluster::start(1).await?;
-    let endpoint = cluster.endpoint(0, "busy");
-    let senders = (0..SENDERS).map(|sender| tokio::spawn(hurry(endpoint.clone(), sender.to_string())));
-    let (mut stored, mut refused) = (0, 0);
-    for sender in senders.collect::<Vec<_>>() {
-        let (some, others) = sender.await??;
-        (stored, refused) = (stored + some, refused + others);
+mod timing {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_with_too_much_to_do_says_when_to_come_back() -> Result<()> {
+        let cluster = Cluster::start(1).await?;
+        let endpoint = cluster.endpoint(0, "busy");
+        let senders = (0..SENDERS).map(|sender| tokio::spawn(hurry(endpoint.clone(), sender.to_string())));
+        let (mut stored, mut refused) = (0, 0);
+        for sender in senders.collect::<Vec<_>>() {
+            let (some, others) = sender.await??;
+            (stored, refused) = (stored + some, refused + others);
+        }
+        ensure!(stored > 0 && refused > 0, "{stored} requests were stored, and {refused} refused");
+        let answer = endpoint.query("sum(count_over_time(m[5m]))", now_ms()).await?.complete()?;
+        ensure!(answer.single()? == (stored * SERIES).to_string(), "{answer:?}, not {stored} times {SERIES}");
+        cluster.finish().await
     }
-    ensure!(stored > 0 && refused > 0, "{stored} requests were stored, and {refused} refused");
-    let answer = endpoint.query("sum(count_over_time(m[5m]))", now_ms()).await?.complete()?;
-    ensure!(answer.single()? == (stored * SERIES).to_string(), "{answer:?}, not {stored} times {SERIES}");
-    cluster.finish().await
 }

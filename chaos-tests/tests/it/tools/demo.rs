@@ -5,7 +5,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::{Endpoint, Process, SaturnBinaries, Signal, eventually, free_ports, now_ms};
+use saturn_chaos_tests::{
+    Endpoint, Process, SaturnBinaries, Signal, eventually, free_ports, now_ms, short_intervals,
+};
 
 const DEMO_LIMIT: Duration = Duration::from_secs(90);
 const END_LIMIT: Duration = Duration::from_secs(40);
@@ -37,11 +39,15 @@ fn url_in(text: &str) -> Option<String> {
     Some(rest[..end.map_or(rest.len(), |end| end + "http://".len())].to_owned())
 }
 
-/// Starts `saturn demo` with its data in a folder that does not exist yet, and waits for its URL.
-pub(crate) async fn started(data: &Path) -> Result<(Process, String)> {
+/// Starts `saturn demo` with its data in a folder that does not exist yet, and waits for its URL. `intervals`: see
+/// `ClusterOptions`.
+pub(crate) async fn started(data: &Path, intervals: &[(&str, Duration)]) -> Result<(Process, String)> {
     let port = free_ports(1)[0];
     let mut command = Command::new(SaturnBinaries::locate().saturn);
-    command.args(["demo", "--http-port", &port.to_string(), "--keep"]).arg(data);
+    command
+        .args(["demo", "--http-port", &port.to_string(), "--keep"])
+        .arg(data)
+        .envs(short_intervals(intervals));
     let mut demo = Process::spawn("saturn demo", &mut command, &data.with_extension("log"))?;
     let url = eventually("the demo prints its URL", DEMO_LIMIT, async || {
         if demo.ended()?.is_some() {
@@ -58,7 +64,7 @@ pub(crate) async fn started(data: &Path) -> Result<(Process, String)> {
 async fn the_demo_answers_and_leaves_nothing_behind() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let keep = folder.path().join("kept");
-    let (mut demo, url) = started(&keep).await?;
+    let (mut demo, url) = started(&keep, &[]).await?;
     let endpoint = Endpoint::of_tenant(&url, "demo");
     eventually("the demo's own figures", DEMO_LIMIT, async || {
         let answer = endpoint.query(r#"count({__name__=~".+"})"#, now_ms()).await?.complete()?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, SaturnBinaries, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, SaturnBinaries, Tolerance, eventually, now_ms};
 use serde_json::Value;
 
 const TENANT: &str = "operator";
@@ -97,7 +97,12 @@ fn check_queries(cluster: &Cluster, now: i64) -> Result<()> {
 
 #[tokio::test]
 async fn saturnctl_shows_a_whole_and_a_damaged_cluster() -> Result<()> {
-    let mut cluster = Cluster::start(3).await?;
+    let mut cluster = Cluster::start_with(ClusterOptions {
+        nodes: 3,
+        with_default_shards: true,
+        ..ClusterOptions::default()
+    })
+    .await?;
     let now = now_ms() - 5000;
     let series = [Series::new(&[("__name__", "operator_test")], &[(now, 42.0)])];
     let reply = cluster.endpoint(0, TENANT).write(&series).await?;
@@ -173,7 +178,7 @@ fn check_queries_of_survivors(cluster: &Cluster, now: i64) -> Result<()> {
 
 #[tokio::test]
 async fn saturnctl_says_when_nobody_answers() -> Result<()> {
-    let cluster = Cluster::new(saturn_chaos_tests::ClusterOptions { nodes: 1, ..Default::default() })?;
+    let cluster = Cluster::new(ClusterOptions { nodes: 1, ..Default::default() })?;
     let output = saturnctl(&cluster, 0, &["ring", "status"])?;
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(!output.status.success() && text.contains(cluster.http_address(0)), "{text}");

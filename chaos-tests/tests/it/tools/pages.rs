@@ -48,17 +48,23 @@ async fn write_many_points(endpoint: &Endpoint) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn newcomers_find_their_way_through_the_demo() -> Result<()> {
-    travel_the_demo(&["explore", "tour"]).await
+    travel_the_demo(&["tour"], &[]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everybody_can_use_each_page_and_dashboards_of_others() -> Result<()> {
-    travel_the_demo(&["pages", "dashboards"]).await
+async fn everybody_can_use_each_page_and_edit_dashboards() -> Result<()> {
+    travel_the_demo(&["pages", "dashboards"], &[]).await
 }
 
-async fn travel_the_demo(names: &[&str]) -> Result<()> {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn conformance_dashboards_of_grafana_are_drawn() -> Result<()> {
+    let folder = saturn_test_support::conformance::path("grafana/dashboards");
+    travel_the_demo(&["grafana"], &[("GRAFANA_DASHBOARDS", &folder.to_string_lossy())]).await
+}
+
+async fn travel_the_demo(names: &[&str], environment: &[(&str, &str)]) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let (mut demo, url) = demo::started(&folder.path().join("data")).await?;
+    let (mut demo, url) = demo::started(&folder.path().join("data"), &[]).await?;
     let endpoint = Endpoint::of_tenant(&url, "demo");
     // Dashboards of others want metrics of real hosts.
     let exporter = NodeExporter::start(folder.path()).await?;
@@ -70,7 +76,7 @@ async fn travel_the_demo(names: &[&str]) -> Result<()> {
     let prometheus = Prometheus::start(folder.path(), &options).await?;
     write_many_points(&endpoint).await?;
     for name in names {
-        travel(name, &url, &[]).await?;
+        travel(name, &url, environment).await?;
     }
     drop((prometheus, exporter));
     demo.signal(Signal::Interrupt)?;
@@ -113,19 +119,28 @@ async fn readers_read_and_operators_drain_a_node() -> Result<()> {
     cluster.finish().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_million_metric_names_do_not_slow_the_pages() -> Result<()> {
-    let mut cluster = Cluster::start(1).await?;
-    cluster.tolerate(Tolerance::Warnings);
-    // Those who name no tenant have this one.
-    let endpoint = cluster.endpoint(0, "anonymous");
-    let now = now_ms();
-    for first in (0..NAMES).step_by(NAMES_AT_ONCE) {
-        let named = |n: usize| Series::new(&[("__name__", &format!("metric_{n}"))], &[(now, 1.0)]);
-        let series: Vec<Series> = (first..first + NAMES_AT_ONCE).map(named).collect();
-        let written = endpoint.write(&series).await?;
-        ensure!(written.status == 204, "{written:?}");
+mod timing {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn newcomers_explore_the_demo() -> Result<()> {
+        travel_the_demo(&["explore"], &[]).await
     }
-    travel("names", &cluster.url(0), &[]).await?;
-    cluster.finish().await
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_million_metric_names_do_not_slow_the_pages() -> Result<()> {
+        let mut cluster = Cluster::start(1).await?;
+        cluster.tolerate(Tolerance::Warnings);
+        // Those who name no tenant have this one.
+        let endpoint = cluster.endpoint(0, "anonymous");
+        let now = now_ms();
+        for first in (0..NAMES).step_by(NAMES_AT_ONCE) {
+            let named = |n: usize| Series::new(&[("__name__", &format!("metric_{n}"))], &[(now, 1.0)]);
+            let series: Vec<Series> = (first..first + NAMES_AT_ONCE).map(named).collect();
+            let written = endpoint.write(&series).await?;
+            ensure!(written.status == 204, "{written:?}");
+        }
+        travel("names", &cluster.url(0), &[]).await?;
+        cluster.finish().await
+    }
 }

@@ -10,11 +10,11 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use saturn_chaos_tests::{Process, SaturnBinaries};
+use saturn_chaos_tests::{Process, SaturnBinaries, short_intervals};
 
 use crate::markdown::{blocks, page};
 
-/// A killed node is down for 30 seconds, and then takes what it missed.
+/// For all commands of a test.
 const LIMIT: Duration = Duration::from_secs(240);
 
 /// What the shell needs to know before the first command.
@@ -137,6 +137,7 @@ async fn follow(pages: &str) -> Result<()> {
     let mut command = Command::new("unshare");
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "script"]);
     command.current_dir(folder.path()).env("TMPDIR", folder.path());
+    command.envs(short_intervals(&[("demo_restart", Duration::from_secs(12))]));
     let mut shell = Process::spawn("the README", &mut command, &folder.path().join("log"))?;
     let ended = shell.wait_end(LIMIT).await;
     if !ended.as_ref().is_ok_and(ExitStatus::success) {
