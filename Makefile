@@ -16,6 +16,7 @@ BINARIES := saturn saturnctl
 RUN_RELEASE := SATURN_BIN_DIR=$(CURDIR)/bin cargo run --locked --release
 BENCH := $(RUN_RELEASE) --package saturn-benches --bin saturn-bench --
 FAULTS := $(RUN_RELEASE) --package saturn-chaos-tests --bin saturn-faults --
+LONG_TEST := cargo nextest run --locked --workspace --profile long --no-capture
 export NEXTEST_PROFILE ?= $(if $(CI),ci,default)
 
 .PHONY: help
@@ -26,6 +27,7 @@ help: ## list the targets
 PAGES := ui/dist/pages/index.html
 PAGE_SOURCES := ui/build.sh ui/index.html $(wildcard ui/*.json ui/*.ts ui/*.js) $(shell find ui/src -type f)
 $(PAGES): $(PAGE_SOURCES)
+	@echo "== building the web UI"
 	ui/build.sh
 
 # Cargo tells what to rebuild by the files' times, and a new clone has new ones. So a file that is the same in the
@@ -46,7 +48,7 @@ own-checkout: $(PAGES)
 # Compiled once for all profiles and checkouts; `.cargo/local.toml` tells plain cargo commands where it is.
 .PHONY: rocksdb
 rocksdb: build-deps own-checkout
-	@NUM_JOBS=$$(nproc) cargo run --locked --package xtask -- rocksdb $(CACHE) $(CARGO_TARGET_DIR)
+	@NUM_JOBS=$$(nproc) cargo run --locked --profile demo --package xtask -- rocksdb $(CACHE) $(CARGO_TARGET_DIR)
 
 .PHONY: build
 build: rocksdb ## release binaries in ./bin/
@@ -66,7 +68,12 @@ dist: build dist-deps ## packages in ./dist/: archive, Debian packages, files fo
 	cargo run --quiet --locked --package xtask -- dist
 
 .PHONY: run
-run: build ## a three-zone cluster on this machine, until Ctrl-C
+run: rocksdb ## a three-zone cluster on this machine, until Ctrl-C; a quick build in ./bin/
+	@echo "== compiling Saturn for the demo; \`make build\` compiles it for production"
+	cargo build --locked --profile demo --package saturn-node --package saturn-ctl --package saturn-agent
+	mkdir -p bin
+	install -m 0755 $(addprefix $(CARGO_TARGET_DIR)/demo/,$(BINARIES) saturn-agent) bin/
+	@echo "== starting the demo"
 	exec ./bin/saturn demo
 
 .PHONY: test
@@ -129,17 +136,17 @@ fixture: test-binaries ## store the data of a new format version for the compati
 
 .PHONY: rollback
 rollback: test-deps test-binaries ## 20 agents get a wrong configuration, with the default times: 8 minutes
-	SATURN_TEST_REAL_TIME=1 cargo nextest run --locked --workspace --no-capture -E 'test(twenty_agents)'
+	SATURN_TEST_REAL_TIME=1 $(LONG_TEST) -E 'test(twenty_agents)'
 
 CUTS ?= 200
 .PHONY: power-cuts
 power-cuts: test-deps test-binaries ## cut the power of the storage engine 200 times (CUTS=n), as root
-	SATURN_CUTS=$(CUTS) cargo nextest run --locked --workspace --no-capture -E 'test(power_cuts_at_random_moments)'
+	SATURN_CUTS=$(CUTS) $(LONG_TEST) -E 'test(power_cuts_at_random_moments)'
 
 QUERIES ?= 50000
 .PHONY: random-queries
 random-queries: build test-deps test-binaries ## 50,000 random queries on one node and on three, with and without earlier answers (QUERIES=n): 20 minutes
-	SATURN_BIN_DIR=$(CURDIR)/bin SATURN_TEST_QUERIES=$(QUERIES) cargo nextest run --locked --workspace --no-capture -E 'test(earlier_answers_of)'
+	SATURN_BIN_DIR=$(CURDIR)/bin SATURN_TEST_QUERIES=$(QUERIES) $(LONG_TEST) -E 'test(earlier_answers_of)'
 
 SEEDS ?= 10000
 .PHONY: simulate

@@ -5,7 +5,8 @@
 //! cargo where it is; `.cargo/config.toml` includes that file if it is there. Without it, cargo compiles RocksDB itself.
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use cargo_metadata::{Metadata, MetadataCommand};
@@ -92,7 +93,7 @@ fn package(metadata: &Metadata, name: &str) -> Result<(String, PathBuf)> {
 fn compile(metadata: &Metadata, library: &Path) -> Result<()> {
     let cores = std::thread::available_parallelism()?.get();
     println!(
-        "compiling RocksDB, once for this machine: about {} minutes on {cores} cores",
+        "== compiling RocksDB, once for this machine: about {} minutes on {cores} cores",
         CPU_MINUTES.div_ceil(cores)
     );
     let started = Instant::now();
@@ -105,7 +106,7 @@ fn compile(metadata: &Metadata, library: &Path) -> Result<()> {
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut build = cc::Build::new();
     build.cpp(true).std("c++20").warnings(false).opt_level(2).debug(false).cargo_metadata(false);
-    build.host(&target).target(&target).out_dir(&work).files(units);
+    build.host(&target).target(&target).out_dir(&work).files(&units);
     build.flag("-include").flag("cstdint");
     // As for the Rust code, see `.cargo/config.toml`: it gives RocksDB its hardware CRC32C.
     build.flag(if cfg!(target_arch = "x86_64") { "-march=x86-64-v2" } else { "-march=armv8-a+crc+crypto" });
@@ -115,7 +116,13 @@ fn compile(metadata: &Metadata, library: &Path) -> Result<()> {
     for define in DEFINES {
         build.define(define, Some("1"));
     }
-    build.try_compile("rocksdb").context("cannot compile RocksDB")?;
+    let (running, finished) = mpsc::channel::<()>();
+    std::thread::scope(|scope| {
+        let (work, total) = (&work, units.len());
+        scope.spawn(move || print_progress(work, total, &finished));
+        let _running = running;
+        build.try_compile("rocksdb").context("cannot compile RocksDB")
+    })?;
     // The folder appears at once and whole.
     let done = work.join("done");
     std::fs::create_dir(&done)?;
@@ -124,6 +131,19 @@ fn compile(metadata: &Metadata, library: &Path) -> Result<()> {
     std::fs::remove_dir_all(&work)?;
     println!("RocksDB compiled in {:.0} s: {}", started.elapsed().as_secs_f64(), library.display());
     Ok(())
+}
+
+/// Prints a line for each new object file in `work`, until the sender of `finished` is dropped.
+fn print_progress(work: &Path, total: usize, finished: &Receiver<()>) {
+    let mut printed = 0;
+    while finished.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+        let files = std::fs::read_dir(work).into_iter().flatten().flatten();
+        let compiled = files.filter(|file| file.path().extension().is_some_and(|kind| kind == "o")).count();
+        if compiled > printed {
+            println!("   RocksDB: {compiled} of {total} parts compiled");
+            printed = compiled;
+        }
+    }
 }
 
 /// Writes files that include some sources each.
