@@ -55,7 +55,7 @@ case ${1:-} in
 all)
     ui_tests
     phase "unit tests" "not $black_box"
-    phase "black-box tests" "$black_box and not $timing" --test-threads "$((6 * $(nproc)))"
+    phase "black-box tests" "$black_box and not $timing" --test-threads "$((4 * $(nproc)))"
     phase "timing tests" "$black_box and $timing" --test-threads 1
     report
     ;;

@@ -46,4 +46,3 @@ test('a dashboard is made, arranged without a mouse, saved, changed and taken ba
   await page.getByRole('heading', { name: 'Shop' }).waitFor();
   await leave();
 });
-

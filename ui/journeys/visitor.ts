@@ -20,6 +20,8 @@ const QUIET = [
   '--disable-component-update',
   '--disable-sync',
 ];
+/** Without a graphics card, the browser would emulate one, which takes most of its CPU time. */
+const NO_GPU = '--disable-gpu';
 
 let browser: Browser | undefined;
 afterAll(() => browser?.close());
@@ -39,7 +41,7 @@ export async function visit(
   const program = PROGRAMS.find(existsSync);
   if (!program)
     throw new Error('there is no browser: install Debian’s package chromium, or name one in CHROMIUM');
-  browser ??= await chromium.launch({ executablePath: program, args: QUIET });
+  browser ??= await chromium.launch({ executablePath: program, args: [...QUIET, NO_GPU] });
   const viewport = { width: options.width ?? 1280, height: options.height ?? 860 };
   const context = await browser.newContext({ viewport, colorScheme: 'light' });
   const page = await context.newPage();

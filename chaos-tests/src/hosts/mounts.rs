@@ -19,7 +19,14 @@ pub(crate) fn enter_private_mounts() -> Result<()> {
     #[expect(unsafe_code, reason = "the standard library has no namespaces")]
     // SAFETY: the call touches no memory.
     let result = unsafe { libc::unshare(libc::CLONE_NEWNS) };
-    ensure!(result == 0, "this test needs a mount namespace, so it needs root: {}", io::Error::last_os_error());
-    ensure!(Command::new("mount").args(["--make-rprivate", "/"]).status()?.success(), "mount --make-rprivate failed");
+    ensure!(
+        result == 0,
+        "this test needs a mount namespace, so it needs root: {}",
+        io::Error::last_os_error()
+    );
+    ensure!(
+        Command::new("mount").args(["--make-rprivate", "/"]).status()?.success(),
+        "mount --make-rprivate failed"
+    );
     Ok(())
 }

@@ -32,7 +32,7 @@ impl SaturnBinaries {
         match folders.iter().map(|folder| in_folder(folder)).find(complete) {
             Some(found) => found,
             None => panic!(
-                "no saturn and saturnctl in {folders:?}: run `cargo build -p saturn-node -p saturn-ctl` first, or set SATURN_BIN_DIR"
+                "no saturn and saturnctl in {folders:?}: run `make test-binaries` first, or set SATURN_BIN_DIR"
             ),
         }
     }

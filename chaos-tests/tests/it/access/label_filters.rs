@@ -137,7 +137,8 @@ async fn filters_combine_and_are_part_of_the_cache_key() -> Result<()> {
         ensure!(cluster.endpoint(0, tenant).write(&series).await?.status == 204);
     }
     let time = (now_ms / 1000).to_string();
-    let cases: [(&str, &str, Option<(&str, &str)>, Option<&str>); 9] = [
+    // The tenant, the filters in the URL and in the form, and the sum.
+    let cases = [
         ("shop", "", None, Some("15")),
         ("shop", "extra_label=team=a", None, Some("3")),
         ("shop", "extra_label=team=b", None, Some("4")),

@@ -56,7 +56,8 @@ impl Trial {
     /// Starts the node anew that notifies, so that it dies at a step.
     async fn doom(&mut self, step: &str) -> Result<usize> {
         let desk = Fingerprint::of(&TenantId::new(TENANT)?, "").shard(self.shards).0;
-        for _ in 0..5 {
+        let deadline = Instant::now() + LIMIT;
+        while Instant::now() < deadline {
             let leaders = async |ask: usize| {
                 eventually("all groups have leaders", LIMIT, async || {
                     let leaders = shard_leaders(&self.cluster, ask).await?;

@@ -122,7 +122,10 @@ async fn old_samples_are_read_in_the_archive_and_a_lost_cluster_comes_back() -> 
             for day in 0..DAYS {
                 let odd = first_day() + day * DAY + 617 * MINUTE + 123;
                 let answer = endpoint.query("max_over_time(load[5m])", odd).await?;
-                ensure!(answer.warnings.iter().any(|warning| warning.contains("resolution of 30m")), "day {day}");
+                ensure!(
+                    answer.warnings.iter().any(|warning| warning.contains("resolution of 30m")),
+                    "day {day}"
+                );
             }
             Ok(Some(()))
         })

@@ -72,7 +72,7 @@ pub(super) fn make(folder: &Path) -> Result<PathBuf> {
     }
     let test = std::env::current_exe()?;
     let xtask = test.ancestors().nth(2).context("tests are in `deps/` below the binaries")?.join("xtask");
-    ensure!(xtask.is_file(), "{} is missing: run `cargo build --workspace --all-targets`", xtask.display());
+    ensure!(xtask.is_file(), "{} is missing: run `make test-binaries`", xtask.display());
     let mut command = Command::new(xtask);
     command.arg("dist").args([&binaries, &packages]);
     run(command.env("DPKG_DEB_COMPRESSOR_TYPE", "none").env("GZIP", "-1"))?;

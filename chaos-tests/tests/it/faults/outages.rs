@@ -109,6 +109,12 @@ fn a_node_that_was_cut_off_catches_up_by_itself() -> Result<()> {
             Ok(Some(()))
         })
         .await?;
+        // Until then the write would wait in the connection to that node, and arrive when the network heals.
+        eventually("the others consider the node down", LIMIT, async || {
+            let metrics = cluster.endpoint(0, TENANT).get("/metrics", &[]).await?.text;
+            Ok(metrics.contains("saturn_ring_members{state=\"down\"} 1").then_some(()))
+        })
+        .await?;
         write(&cluster, 0, now).await?;
         network.heal()?;
         eventually("the node may miss writes, and says so", LIMIT, async || {

@@ -94,7 +94,8 @@ impl Trial {
 
     /// A leader that comes back before it is missed leads again.
     async fn doom_group_leader(&mut self, step: &str) -> Result<usize> {
-        for _ in 0..5 {
+        let deadline = Instant::now() + LIMIT;
+        while Instant::now() < deadline {
             let leaders = eventually("all groups have leaders", LIMIT, async || {
                 let leaders = shard_leaders(&self.cluster, STEADY[0]).await?;
                 ensure!(leaders.len() == SHARDS, "{leaders:?}");
@@ -120,7 +121,8 @@ impl Trial {
 
     /// As above. A leader that is to be drained would not see the moves through, as it leaves the metadata voters.
     async fn doom_rebalancer(&mut self, step: &str) -> Result<usize> {
-        for _ in 0..5 {
+        let deadline = Instant::now() + LIMIT;
+        while Instant::now() < deadline {
             let leader = eventually("the member list has a leader", LIMIT, async || {
                 member_list_leader(&self.cluster, STEADY[0]).await.map(Some)
             });

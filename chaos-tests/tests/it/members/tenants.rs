@@ -94,17 +94,6 @@ fn value(cluster: &Cluster, node: usize, name: &str) -> Result<String> {
     Ok(setting["value"].as_str().context("a text")?.to_owned())
 }
 
-#[tokio::test]
-async fn a_tenants_shards_and_retention_change_under_load_and_no_answer_lacks_anything() -> Result<()> {
-    change_under_load(3).await
-}
-
-/// A node that is alone aggregates shard by shard, where it can.
-#[tokio::test]
-async fn the_same_on_a_node_that_is_alone() -> Result<()> {
-    change_under_load(1).await
-}
-
 async fn change_under_load(nodes: usize) -> Result<()> {
     let args = [format!("--cluster.shards={SHARDS}"), "--web.enable-admin-api".into()];
     let extra_args = [&args[..], &[format!("--shuffle-sharding.tenants={TENANT}=8/8")]].concat();
@@ -185,4 +174,19 @@ async fn limits_hold_at_once_and_survive_a_restart() -> Result<()> {
     cluster.saturnctl(2, &["tenant", "unset", "--tenant", TENANT, "labels_per_series_max"])?;
     ensure!(write(&cluster, 1).await?.status == 204);
     cluster.finish().await
+}
+
+mod timing {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_tenants_shards_and_retention_change_under_load_and_no_answer_lacks_anything() -> Result<()> {
+        change_under_load(3).await
+    }
+
+    /// A node that is alone aggregates shard by shard, where it can.
+    #[tokio::test]
+    async fn the_same_on_a_node_that_is_alone() -> Result<()> {
+        change_under_load(1).await
+    }
 }

@@ -87,42 +87,6 @@ async fn valid_parts_are_stored_and_what_may_pass_is_to_come_again() -> Result<(
 }
 
 #[tokio::test]
-async fn bombs_are_refused_quickly_and_by_name() -> Result<()> {
-    let cluster = cluster_with(&[json!({})]).await?;
-    let fields: Vec<String> = (0..9000).map(|number| format!("f{number}=1")).collect();
-    let nested = r#"{"resourceMetrics":{"resource":{"attributes":{"value":"#.to_owned()
-        + &r#"{"arrayValue":{"values":"#.repeat(100_000);
-    let mut bombs = vec![
-        (
-            "/write",
-            format!("m,t={} {}", "x".repeat(1 << 20), fields.join(",")),
-            413,
-            "all labels written out",
-        ),
-        ("/write", "x\n".repeat(10 << 20), 400, "giving up after"),
-        (
-            "/api/v1/import/prometheus",
-            format!("m{{{}}} 1", "a=\"\",".repeat(4 << 20)),
-            400,
-            "too many labels",
-        ),
-        ("/v1/metrics", nested, 400, "recursion limit"),
-    ];
-    bombs.extend(mixed().map(|(path, ..)| (path, " ".repeat(33 << 20), 413, "write_decoded_bytes_max")));
-    for (path, body, status, named) in bombs {
-        let (body, started) = (zstd::encode_all(body.as_bytes(), 1)?, Instant::now());
-        expect(
-            &post(&cluster.endpoint(0, "shop"), path, &[JSON[0], ("content-encoding", "zstd")], body).await?,
-            status,
-            named,
-        )?;
-        println!("{path}, {named}: {:.0?}", started.elapsed());
-        ensure!(started.elapsed() < Duration::from_secs(5), "{path}, {named}: it took too long");
-    }
-    cluster.finish().await
-}
-
-#[tokio::test]
 async fn settings_change_the_samples_of_their_tenant_only() -> Result<()> {
     let mut cluster = cluster_with(&[json!({})]).await?;
     let refused = format!(
@@ -178,4 +142,45 @@ metric_relabel_configs:
         "they stay"
     );
     cluster.finish().await
+}
+
+mod timing {
+    use super::*;
+
+    #[tokio::test]
+    async fn bombs_are_refused_quickly_and_by_name() -> Result<()> {
+        let cluster = cluster_with(&[json!({})]).await?;
+        let fields: Vec<String> = (0..9000).map(|number| format!("f{number}=1")).collect();
+        let nested = r#"{"resourceMetrics":{"resource":{"attributes":{"value":"#.to_owned()
+            + &r#"{"arrayValue":{"values":"#.repeat(100_000);
+        let mut bombs = vec![
+            (
+                "/write",
+                format!("m,t={} {}", "x".repeat(1 << 20), fields.join(",")),
+                413,
+                "all labels written out",
+            ),
+            ("/write", "x\n".repeat(10 << 20), 400, "giving up after"),
+            (
+                "/api/v1/import/prometheus",
+                format!("m{{{}}} 1", "a=\"\",".repeat(4 << 20)),
+                400,
+                "too many labels",
+            ),
+            ("/v1/metrics", nested, 400, "recursion limit"),
+        ];
+        bombs.extend(mixed().map(|(path, ..)| (path, " ".repeat(33 << 20), 413, "write_decoded_bytes_max")));
+        for (path, body, status, named) in bombs {
+            let (body, started) = (zstd::encode_all(body.as_bytes(), 1)?, Instant::now());
+            expect(
+                &post(&cluster.endpoint(0, "shop"), path, &[JSON[0], ("content-encoding", "zstd")], body)
+                    .await?,
+                status,
+                named,
+            )?;
+            println!("{path}, {named}: {:.0?}", started.elapsed());
+            ensure!(started.elapsed() < Duration::from_secs(5), "{path}, {named}: it took too long");
+        }
+        cluster.finish().await
+    }
 }

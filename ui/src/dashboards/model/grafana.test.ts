@@ -15,21 +15,21 @@ const files = (folder: string) =>
   readdirSync(folder).map((name) => [name, readFileSync(join(folder, name), 'utf8')] as const);
 
 function expectDrawnOrNamed(text: string) {
-      const board = parseBoard(text);
-      const named = new Set(report(board).map(({ where }) => where));
-      for (const panel of allPanels(board)) {
-        expect(isKnownType(panel) || named.has(panel.title ?? ''), panel.title).toBe(true);
-        expect(kindOf(panel)).not.toBe('unknown');
-      }
-      for (const variable of board.templating?.list ?? []) {
-        const { query } = variable;
-        const asked =
-          typeof query === 'string' ? query : ((query as { query?: string } | undefined)?.query ?? '');
-        if (variable.type === 'query') expect(readQuery(asked)?.kind, asked).toBeTruthy();
-      }
-      const panels = (board.panels ?? []).map(modernised);
-      const keys = layout(panels, {}, new Set()).map(({ key }) => key);
-      expect(new Set(keys).size).toBe(keys.length);
+  const board = parseBoard(text);
+  const named = new Set(report(board).map(({ where }) => where));
+  for (const panel of allPanels(board)) {
+    expect(isKnownType(panel) || named.has(panel.title ?? ''), panel.title).toBe(true);
+    expect(kindOf(panel)).not.toBe('unknown');
+  }
+  for (const variable of board.templating?.list ?? []) {
+    const { query } = variable;
+    const asked =
+      typeof query === 'string' ? query : ((query as { query?: string } | undefined)?.query ?? '');
+    if (variable.type === 'query') expect(readQuery(asked)?.kind, asked).toBeTruthy();
+  }
+  const panels = (board.panels ?? []).map(modernised);
+  const keys = layout(panels, {}, new Set()).map(({ key }) => key);
+  expect(new Set(keys).size).toBe(keys.length);
 }
 
 describe('dashboards', () => {
