@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::remote_write::{NativeHistogram, Series, compress, put_histograms};
-use crate::{Agent, Cluster, ClusterOptions, Endpoint, Tolerance, eventually, free_ports, now_ms, placement};
+use crate::{Agent, Cluster, ClusterOptions, Endpoint, Tolerance, eventually, free_ports, now_ms};
 
 /// The tenant with raw samples, rules, silences and dashboards.
 pub const TENANT: &str = "shop";
@@ -76,11 +76,10 @@ pub fn data_dirs(folder: &Path) -> Vec<PathBuf> {
     (1..=NODES).map(|number| folder.join(format!("node-{number}"))).collect()
 }
 
-/// The configuration of an agent that delivers its spool to `url`, however old it is.
+/// The configuration of an agent that delivers its spool to `url`.
 pub fn agent_config(url: &str) -> Value {
     json!({"agent": {
         "endpoints": [url], "tenant": TENANT, "instance": "edge", "host": {"profile": "off"}, "containers": "off", "heartbeat_interval": "1s",
-        "spool": {"max_age": "36500d"},
     }})
 }
 
@@ -209,8 +208,7 @@ async fn fill(cluster: &Cluster, first_ms: i64) -> Result<()> {
         .await?;
     }
     cluster.saturnctl(0, &["archive", "save"])?;
-    write_samples(&shop, first_ms + 9 * DAY, first_ms + 9 * DAY + 120 * MINUTE).await?;
-    placement::equal_replicas(cluster, &[0, 1, 2]).await
+    write_samples(&shop, first_ms + 9 * DAY, first_ms + 9 * DAY + 120 * MINUTE).await
 }
 
 /// The requests whose responses are recorded, with their tenant and whether the archive has their data.

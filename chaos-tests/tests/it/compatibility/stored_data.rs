@@ -1,8 +1,9 @@
 //! Opens the fixture of each format version (see `saturn_chaos_tests::fixture`), and compares with what that version responded.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::fixture::{self, CONTENTS, Contents, Recorded, TENANT};
@@ -119,6 +120,10 @@ async fn deliver_spool(folder: &Path, contents: &Contents) -> Result<()> {
         Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
     let mut agent = Agent::new(fixture::agent_config(&cluster.url(0)))?;
     std::fs::rename(folder.join("spool"), agent.folder().join("spool"))?;
+    // The agent drops files that are older than `spool.max_age`.
+    for file in std::fs::read_dir(agent.folder().join("spool"))? {
+        File::open(file?.path())?.set_modified(SystemTime::now())?;
+    }
     agent.restart()?;
     eventually("the spooled samples arrive", LIMIT, async || {
         let answer =
