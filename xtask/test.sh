@@ -14,11 +14,14 @@ export TEST_TIMES=${CARGO_TARGET_DIR:-target}/test-times.txt
 failed=()
 
 # Every HTTP client loads the system's certificate authorities, which takes longer than most requests. No test needs them.
-if [[ -r /etc/ssl/certs/ca-certificates.crt ]]; then
-    export SSL_CERT_FILE=${TEST_TIMES%/*}/test-authority.crt
+one_authority=/usr/share/ca-certificates/mozilla/ISRG_Root_X1.crt
+if [[ -r $one_authority ]]; then
+    export SSL_CERT_FILE=$one_authority
     unset SSL_CERT_DIR
-    sed '/END CERTIFICATE/q' /etc/ssl/certs/ca-certificates.crt >"$SSL_CERT_FILE"
 fi
+
+# The peers and tools written in Go live briefly, so they may trade memory for CPU time.
+export GOGC=400
 
 # usage: phase NAME FILTER [FLAG...]
 phase() {

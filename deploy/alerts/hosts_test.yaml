@@ -22,12 +22,6 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="HostDown", alertstate="firing", severity="page", job="alone", instance="c"}', value: 1}
           - {labels: 'ALERTS{alertname="HostDown", alertstate="firing", severity="page", job="node", instance="a"}', value: 1}
-      # It still fires on the next day.
-      - expr: ALERTS{alertstate="firing"}
-        eval_time: 25h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="HostDown", alertstate="firing", severity="page", job="alone", instance="c"}', value: 1}
-          - {labels: 'ALERTS{alertname="HostDown", alertstate="firing", severity="page", job="node", instance="a"}', value: 1}
 
   - name: one disk is full and one will be in hours; an upgrade that took some space once does not matter
     interval: 1m
@@ -88,10 +82,6 @@ tests:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 61m, exp_samples: []}
       - expr: ALERTS{alertstate="firing"}
         eval_time: 65m
-        exp_samples:
-          - {labels: 'ALERTS{alertname="HostDiskReadOnly", alertstate="firing", severity="page", instance="a", mountpoint="/", device_error="broken"}', value: 1}
-      - expr: ALERTS{alertstate="firing"}
-        eval_time: 25h
         exp_samples:
           - {labels: 'ALERTS{alertname="HostDiskReadOnly", alertstate="firing", severity="page", instance="a", mountpoint="/", device_error="broken"}', value: 1}
 

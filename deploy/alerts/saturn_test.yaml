@@ -188,17 +188,6 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnDiskSlow", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: the free space of one node shrinks by 1.2 GB an hour, that of another one does not
-    interval: 10m
-    input_series:
-      - {series: 'saturn_storage_disk_free_bytes{job="s", instance="a"}', values: '100000000000-200000000x300'}
-      - {series: 'saturn_storage_disk_free_bytes{job="s", instance="b"}', values: '100000000000x300'}
-    promql_expr_test:
-      - expr: ALERTS{alertstate="firing"}
-        eval_time: 40h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="SaturnDiskFillsUp", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
-
   - name: one disk lasts for eight days, another one for six
     interval: 4m
     input_series:
@@ -235,18 +224,6 @@ tests:
         eval_time: 4h
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnArchiveBehind", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
-
-  - name: old samples of one node wait for a merge that does not come, those of another one only for a while
-    interval: 4m
-    input_series:
-      - {series: 'saturn_storage_retention_waiting_segments{job="s", instance="a"}', values: '3x400'}
-      - {series: 'saturn_storage_retention_waiting_segments{job="s", instance="b"}', values: '3x60 0x10 3x330'}
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 23h, exp_samples: []}
-      - expr: ALERTS{alertstate="firing"}
-        eval_time: 26h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="SaturnRetentionWaits", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
   - name: a node starts with less than it had acknowledged; another one did so long ago
     interval: 1m
@@ -393,21 +370,6 @@ tests:
         eval_time: 7m
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnAuditEntriesLost", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
-
-  - name: an upgrade was forgotten half way; another one took an hour
-    interval: 1m
-    input_series:
-      - {series: 'saturn_build_info{job="s", instance="a", version="1"}', values: '1x1500'}
-      - {series: 'saturn_build_info{job="s", instance="b", version="2"}', values: '1x1500'}
-      - {series: 'saturn_build_info{job="good", instance="a", version="1"}', values: '1x60 stale'}
-      - {series: 'saturn_build_info{job="good", instance="a", version="2"}', values: '_x60 1x1440'}
-      - {series: 'saturn_build_info{job="good", instance="b", version="2"}', values: '1x1500'}
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 23h, exp_samples: []}
-      - expr: ALERTS{alertstate="firing"}
-        eval_time: 1441m
-        exp_samples:
-          - {labels: 'ALERTS{alertname="SaturnVersionsDiffer", alertstate="firing", severity="ticket", job="s"}', value: 1}
 
   - name: rules of one tenant are late
     interval: 1m

@@ -135,9 +135,13 @@ A node that reads [Kafka](../send/kafka.md) also tells its lag. [The agent](../a
 fn promtool_accepts_the_rules_and_their_tests() -> Result<()> {
     for (file, _) in RULES {
         succeeds(promtool(["check", "rules"])?.arg(deploy(&format!("alerts/{file}.yaml"))))?;
-        let tests = deploy(&format!("alerts/{file}_test.yaml"));
-        succeeds(promtool(["test", "rules"])?.arg(&tests))?;
-        let tests = std::fs::read_to_string(tests)?;
+        let mut tests = String::new();
+        for path in ["test", "days_test"].map(|end| deploy(&format!("alerts/{file}_{end}.yaml"))) {
+            if path.exists() {
+                succeeds(promtool(["test", "rules"])?.arg(&path))?;
+                tests += &std::fs::read_to_string(path)?;
+            }
+        }
         for rule in rules_in(file)? {
             let name = rule["alert"].as_str().context("no name")?;
             ensure!(tests.contains(&format!("alertname=\"{name}\"")), "no test lets {name} fire");

@@ -1,0 +1,36 @@
+# promtool test rules hosts_days_test.yaml
+#
+# Tests that span a day or more. Evaluating all rules every minute for that long would be slow.
+rule_files: [hosts.yaml]
+evaluation_interval: 10m
+
+tests:
+  - name: one of two hosts is down, and the only one of another job; other programs and restarts do not count
+    interval: 1m
+    input_series:
+      - {series: 'up{job="node", instance="a"}', values: '1x10 0x1600'}
+      - {series: 'up{job="node", instance="b"}', values: '1x10 0x3 1x1600'}
+      - {series: 'up{job="alone", instance="c"}', values: '1x10 0x1600'}
+      - {series: 'up{job="other", instance="a"}', values: '0x1600'}
+      - {series: 'node_exporter_build_info{job="node", instance="a", version="1"}', values: '1x10 stale'}
+      - {series: 'node_exporter_build_info{job="node", instance="b", version="1"}', values: '1x1600'}
+      - {series: 'node_exporter_build_info{job="alone", instance="c", version="1"}', values: '1x10 stale'}
+    promql_expr_test:
+      # It still fires on the next day.
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 25h
+        exp_samples:
+          - {labels: 'ALERTS{alertname="HostDown", alertstate="firing", severity="page", job="alone", instance="c"}', value: 1}
+          - {labels: 'ALERTS{alertname="HostDown", alertstate="firing", severity="page", job="node", instance="a"}', value: 1}
+
+  - name: a file system becomes read-only; another one always was
+    interval: 1m
+    input_series:
+      - {series: 'node_filesystem_readonly{instance="a", mountpoint="/", device_error=""}', values: '0x60 _x1600'}
+      - {series: 'node_filesystem_readonly{instance="a", mountpoint="/", device_error="broken"}', values: '_x61 1x1600'}
+      - {series: 'node_filesystem_readonly{instance="b", mountpoint="/image"}', values: '1x1600'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 25h
+        exp_samples:
+          - {labels: 'ALERTS{alertname="HostDiskReadOnly", alertstate="firing", severity="page", instance="a", mountpoint="/", device_error="broken"}', value: 1}
