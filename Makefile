@@ -16,6 +16,7 @@ BINARIES := saturn saturnctl
 RUN_RELEASE := SATURN_BIN_DIR=$(CURDIR)/bin cargo run --locked --release
 BENCH := $(RUN_RELEASE) --package saturn-benches --bin saturn-bench --
 FAULTS := $(RUN_RELEASE) --package saturn-chaos-tests --bin saturn-faults --
+XTASK := NUM_JOBS=$$(nproc) cargo run --locked --profile demo --package xtask --
 LONG_TEST := cargo nextest run --locked --workspace --profile long --no-capture
 export NEXTEST_PROFILE ?= $(if $(CI),ci,default)
 
@@ -48,7 +49,7 @@ own-checkout: $(PAGES)
 # Compiled once for all profiles and checkouts; `.cargo/local.toml` tells plain cargo commands where it is.
 .PHONY: rocksdb
 rocksdb: build-deps own-checkout
-	@NUM_JOBS=$$(nproc) cargo run --locked --profile demo --package xtask -- rocksdb $(CACHE) $(CARGO_TARGET_DIR)
+	@$(XTASK) rocksdb $(CACHE) $(CARGO_TARGET_DIR)
 
 .PHONY: build
 build: rocksdb ## release binaries in ./bin/
@@ -68,9 +69,10 @@ dist: build dist-deps ## packages in ./dist/: archive, Debian packages, files fo
 	cargo run --quiet --locked --package xtask -- dist
 
 .PHONY: run
-run: rocksdb ## a three-zone cluster on this machine, until Ctrl-C; a quick build in ./bin/
-	@echo "== compiling Saturn for the demo; \`make build\` compiles it for production"
-	cargo build --locked --profile demo --package saturn-node --package saturn-ctl --package saturn-agent
+run: build-deps own-checkout ## a three-zone cluster on this machine, until Ctrl-C; an unoptimised build in ./bin/
+	@rocksdb=$$($(XTASK) rocksdb-demo $(CACHE)); \
+	echo "== compiling Saturn without optimisation; for production, use make build"; \
+	ROCKSDB_LIB_DIR=$$rocksdb ROCKSDB_STATIC=1 cargo build --locked --profile demo --package saturn-node --package saturn-ctl --package saturn-agent
 	mkdir -p bin
 	install -m 0755 $(addprefix $(CARGO_TARGET_DIR)/demo/,$(BINARIES) saturn-agent) bin/
 	@echo "== starting the demo"

@@ -13,8 +13,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 
-const USAGE: &str =
-    "usage: cargo xtask tidy | dist [BINARIES_DIR OUT_DIR] | licences | rocksdb CACHE_DIR TARGET_DIR";
+const USAGE: &str = "usage: cargo xtask tidy | dist [BINARIES_DIR OUT_DIR] | licences | rocksdb CACHE_DIR TARGET_DIR | rocksdb-demo CACHE_DIR";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -29,6 +28,12 @@ fn main() -> ExitCode {
         ["rocksdb", cache, target] => root()
             .and_then(|root| rocksdb::provide(&root, cache.as_ref(), target.as_ref()))
             .map(|()| ExitCode::SUCCESS),
+        ["rocksdb-demo", cache] => {
+            root().and_then(|root| rocksdb::demo_library(&root, cache.as_ref())).map(|library| {
+                println!("{}", library.display());
+                ExitCode::SUCCESS
+            })
+        }
         _ => Err(anyhow::anyhow!(USAGE)),
     };
     outcome.unwrap_or_else(|error| {

@@ -1,4 +1,4 @@
-//! Compiles RocksDB once for all profiles and checkouts of this machine.
+//! Compiles RocksDB once for all profiles and checkouts of this machine, and once more without optimisation for `make run`.
 //!
 //! Cargo would compile it for each profile anew, file by file: twenty minutes of CPU time each. Here several sources go
 //! into one compilation, which halves that, and the library is kept outside the checkout. `.cargo/local.toml` tells
@@ -13,12 +13,22 @@ use cargo_metadata::{Metadata, MetadataCommand};
 
 /// Part of the library's folder: increase it with every change of what is compiled, or how.
 const RECIPE: u32 = 1;
-/// Bytes of sources that are compiled together: more of them need less time in all, and more memory each (1 GiB).
-const UNIT_BYTES: u64 = 400 << 10;
-/// CPU time that the compilation takes, for the message.
-const CPU_MINUTES: usize = 10;
 /// Where cargo finds the library.
 const LOCAL_CONFIG: &str = ".cargo/local.toml";
+
+/// A way to compile the library.
+struct Variant {
+    /// The end of its folder's name.
+    suffix: &'static str,
+    opt_level: u32,
+    /// Bytes of sources that are compiled together: more of them need less time in all, and more memory each.
+    unit_bytes: u64,
+}
+
+/// For tests, benchmarks and releases. A unit needs 1 GiB.
+const OPTIMISED: Variant = Variant { suffix: "", opt_level: 2, unit_bytes: 400 << 10 };
+/// For `make run` only.
+const DEMO: Variant = Variant { suffix: "-demo", opt_level: 0, unit_bytes: 1000 << 10 };
 
 /// As in the crate's own build script, for Linux.
 const DEFINES: &[&str] = &[
@@ -65,12 +75,7 @@ const UNUSED: &[&str] = &[
 
 /// Makes sure that the library is in `cache`, and that cargo uses it and builds into `target`.
 pub(crate) fn provide(root: &Path, cache: &Path, target: &Path) -> Result<()> {
-    let metadata = MetadataCommand::new().manifest_path(root.join("Cargo.toml")).exec()?;
-    let (version, _) = package(&metadata, "librocksdb-sys")?;
-    let library = cache.join(format!("rocksdb-{version}-{}-{RECIPE}", std::env::consts::ARCH));
-    if !library.join("librocksdb.a").exists() {
-        compile(&metadata, &library)?;
-    }
+    let library = library(root, cache, &OPTIMISED)?;
     let config = format!(
         "# Written by `make`: the compiled RocksDB, and where build output goes.\n\
          [env]\nROCKSDB_LIB_DIR = {library:?}\nROCKSDB_STATIC = \"1\"\n\n[build]\ntarget-dir = {target:?}\n"
@@ -82,6 +87,23 @@ pub(crate) fn provide(root: &Path, cache: &Path, target: &Path) -> Result<()> {
     Ok(())
 }
 
+/// The folder of an unoptimised library in `cache`. It is never written to `.cargo/local.toml`, so no other build links it by accident.
+pub(crate) fn demo_library(root: &Path, cache: &Path) -> Result<PathBuf> {
+    library(root, cache, &DEMO)
+}
+
+/// The folder of the library in `cache`. Compiles it if it is missing.
+fn library(root: &Path, cache: &Path, variant: &Variant) -> Result<PathBuf> {
+    let metadata = MetadataCommand::new().manifest_path(root.join("Cargo.toml")).exec()?;
+    let (version, _) = package(&metadata, "librocksdb-sys")?;
+    let library =
+        cache.join(format!("rocksdb-{version}-{}-{RECIPE}{}", std::env::consts::ARCH, variant.suffix));
+    if !library.join("librocksdb.a").exists() {
+        compile(&metadata, &library, variant)?;
+    }
+    Ok(library)
+}
+
 /// The version and the folder of a dependency's sources.
 fn package(metadata: &Metadata, name: &str) -> Result<(String, PathBuf)> {
     let package = metadata.packages.iter().find(|package| *package.name == name);
@@ -90,22 +112,24 @@ fn package(metadata: &Metadata, name: &str) -> Result<(String, PathBuf)> {
     Ok((package.version.to_string(), folder.into()))
 }
 
-fn compile(metadata: &Metadata, library: &Path) -> Result<()> {
-    let cores = std::thread::available_parallelism()?.get();
-    println!(
-        "== compiling RocksDB, once for this machine: about {} minutes on {cores} cores",
-        CPU_MINUTES.div_ceil(cores)
-    );
+fn compile(metadata: &Metadata, library: &Path, variant: &Variant) -> Result<()> {
+    eprintln!("== compiling RocksDB, once for this machine");
     let started = Instant::now();
     let (_, sources) = package(metadata, "librocksdb-sys")?;
     let parent = library.parent().context("the library has a folder")?;
     std::fs::create_dir_all(parent)?;
     let work = parent.join(format!("rocksdb-{}.tmp", std::process::id()));
     std::fs::create_dir(&work).with_context(|| work.display().to_string())?;
-    let units = write_units(&sources, &work)?;
+    let units = write_units(&sources, &work, variant.unit_bytes)?;
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut build = cc::Build::new();
-    build.cpp(true).std("c++20").warnings(false).opt_level(2).debug(false).cargo_metadata(false);
+    build
+        .cpp(true)
+        .std("c++20")
+        .warnings(false)
+        .opt_level(variant.opt_level)
+        .debug(false)
+        .cargo_metadata(false);
     build.host(&target).target(&target).out_dir(&work).files(&units);
     build.flag("-include").flag("cstdint");
     // As for the Rust code, see `.cargo/config.toml`: it gives RocksDB its hardware CRC32C.
@@ -129,7 +153,7 @@ fn compile(metadata: &Metadata, library: &Path) -> Result<()> {
     std::fs::rename(work.join("librocksdb.a"), done.join("librocksdb.a"))?;
     std::fs::rename(&done, library).with_context(|| library.display().to_string())?;
     std::fs::remove_dir_all(&work)?;
-    println!("RocksDB compiled in {:.0} s: {}", started.elapsed().as_secs_f64(), library.display());
+    eprintln!("RocksDB compiled in {:.0} s: {}", started.elapsed().as_secs_f64(), library.display());
     Ok(())
 }
 
@@ -140,14 +164,14 @@ fn print_progress(work: &Path, total: usize, finished: &Receiver<()>) {
         let files = std::fs::read_dir(work).into_iter().flatten().flatten();
         let compiled = files.filter(|file| file.path().extension().is_some_and(|kind| kind == "o")).count();
         if compiled > printed {
-            println!("   RocksDB: {compiled} of {total} parts compiled");
+            eprintln!("   RocksDB: {compiled} of {total} parts compiled");
             printed = compiled;
         }
     }
 }
 
 /// Writes files that include some sources each.
-fn write_units(sources: &Path, work: &Path) -> Result<Vec<PathBuf>> {
+fn write_units(sources: &Path, work: &Path, unit_bytes: u64) -> Result<Vec<PathBuf>> {
     let list = std::fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
     let is_used = |file: &&str| !UNUSED.iter().any(|unused| file.starts_with(unused));
     // The crate has a `build_version.cc` of its own.
@@ -159,7 +183,7 @@ fn write_units(sources: &Path, work: &Path) -> Result<Vec<PathBuf>> {
         let bytes = std::fs::metadata(&path).with_context(|| path.display().to_string())?.len();
         let includes = format!("#include {:?}\n", path.display().to_string());
         match units.last_mut() {
-            Some((size, text)) if *size + bytes <= UNIT_BYTES => {
+            Some((size, text)) if *size + bytes <= unit_bytes => {
                 *size += bytes;
                 text.push_str(&includes);
             }
