@@ -111,7 +111,7 @@ fn described(round: &Round, at: usize) -> Value {
 #[test]
 fn conformance_bodies_are_read_as_prometheus_reads_them() {
     let cases = conformance::json("agent/exposition_cases.json");
-    conformance::assert_compared(items(&cases).len(), 1);
+    conformance::assert_compared(items(&cases).len(), 117);
     for case in items(&cases) {
         let ((round, outcome), name) = (parse(case), &case["name"]);
         if let Some(ours) = text(&case["saturn"]).strip_prefix("refuse the scrape: ") {

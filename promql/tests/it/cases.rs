@@ -55,7 +55,7 @@ fn conformance_parse_cases() {
         failures.len()
     ));
     assert!(failures.is_empty(), "{failures:#?}");
-    conformance::assert_compared(results.len(), 1);
+    conformance::assert_compared(results.len(), 349);
 }
 
 #[test]
@@ -74,5 +74,5 @@ fn conformance_printer_cases() {
         }
     }
     assert!(failures.is_empty(), "{failures:#?}");
-    conformance::assert_compared(compared, 1);
+    conformance::assert_compared(compared, 86);
 }

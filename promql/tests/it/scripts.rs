@@ -49,7 +49,7 @@ fn run_folder(folder: &Path, name_removal: NameRemoval) -> usize {
 
 #[test]
 fn conformance_prometheus_scripts() {
-    conformance::assert_compared(run_folder(&conformance::path("promqltest"), NameRemoval::Delayed), 1);
+    conformance::assert_compared(run_folder(&conformance::path("promqltest"), NameRemoval::Delayed), 1927);
 }
 
 /// Runs our own scripts: those of `testdata` and those of its `special` folder.

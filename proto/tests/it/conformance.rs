@@ -68,7 +68,7 @@ fn lines_of_influx_and_graphite() -> Result<()> {
 
 #[test]
 fn pushed_text() -> Result<()> {
-    each_case("text-cases.json", 1, |case| {
+    each_case("text-cases.json", 23, |case| {
         let syntax = if text(&case["content_type"]).contains("openmetrics") {
             Syntax::OpenMetrics
         } else {
@@ -82,7 +82,7 @@ fn pushed_text() -> Result<()> {
 
 #[test]
 fn datagrams_of_statsd() -> Result<()> {
-    each_case("statsd-cases.json", 1, |case| {
+    each_case("statsd-cases.json", 29, |case| {
         let (mut points, mut statsd) = (room(json!({}))?, Statsd::new(Dialect::Statsd, 1 << 20));
         items(&case["datagrams"])
             .iter()
@@ -104,7 +104,7 @@ fn datagrams_of_statsd() -> Result<()> {
 /// Totals are made by nodes, so of such cases `recorded.rs` checks all but the first request.
 #[test]
 fn translation_of_otlp() -> Result<()> {
-    each_case("otlp-cases.json", 1, |case| {
+    each_case("otlp-cases.json", 67, |case| {
         let count = if case["settings"]["delta"] == "cumulative" { 1 } else { usize::MAX };
         items(&case["requests"]).iter().zip(items(&case["expect"])).take(count).try_for_each(
             |(request, wanted)| {
@@ -138,7 +138,7 @@ fn start_times_and_exemplars_of_protobuf() -> Result<()> {
 
 #[test]
 fn relabel_rules() -> Result<()> {
-    each_case("../agent/relabel_cases.json", 1, |case| {
+    each_case("../agent/relabel_cases.json", 101, |case| {
         let scheme = case["scheme"]
             .as_str()
             .map_or_else(String::new, |scheme| format!("name_validation_scheme: {scheme}, "));
@@ -168,7 +168,7 @@ fn no_damage_makes_a_decoder_panic() -> Result<()> {
             seeds.extend(items(&case["requests"]).iter().map(|request| request.to_string().into_bytes()));
         }
     }
-    assert_compared(seeds.len(), 1);
+    assert_compared(seeds.len(), 236);
     let mut random = fastrand::Rng::with_seed(5);
     let mut below = |end: usize| random.usize(..end);
     for seed in seeds.iter().filter(|seed| !seed.is_empty()).cycle().take(10_000) {

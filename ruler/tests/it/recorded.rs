@@ -161,7 +161,7 @@ fn conformance_the_alerts_api_answers_alike() {
         let answer = alerts_answer(&views(&groups, at(&moments, seconds)));
         assert_eq!(comparable(json!(answer)), comparable(moment["response"]["data"].clone()), "{seconds} s");
     }
-    conformance::assert_compared(recorded.as_array().map_or(0, Vec::len), 1);
+    conformance::assert_compared(recorded.as_array().map_or(0, Vec::len), 6);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn conformance_the_same_series_are_written() {
         (labels.expect("valid").to_string(), values.collect())
     });
     assert_eq!(written, expected.collect());
-    conformance::assert_compared(written.len(), 1);
+    conformance::assert_compared(written.len(), 11);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn conformance_the_alertmanager_is_sent_the_same() {
     }
     let last = expected.keys().next_back().expect("requests").clone();
     assert_eq!(sent.range(..=last).count(), expected.len());
-    conformance::assert_compared(expected.len(), 1);
+    conformance::assert_compared(expected.len(), 9);
 }
 
 #[test]

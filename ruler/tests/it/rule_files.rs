@@ -40,7 +40,7 @@ fn conformance_prometheus_cases() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    conformance::assert_compared(cases.len(), 1);
+    conformance::assert_compared(cases.len(), 40);
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn conformance_prometheus_evaluation_errors() {
         let expected = Health::Failed(text(case, "error").into());
         assert_eq!(state.rules[0].health, expected, "{}", text(case, "name"));
     }
-    conformance::assert_compared(cases["cases"].as_array().map_or(0, Vec::len), 1);
+    conformance::assert_compared(cases["cases"].as_array().map_or(0, Vec::len), 8);
 }
 
 /// All mistakes of a file are found at once, each with its place.

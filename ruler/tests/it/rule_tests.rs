@@ -38,8 +38,8 @@ fn conformance_prometheus_rule_tests() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    conformance::assert_compared(tests, 1);
-    conformance::assert_compared(checks, 1);
+    conformance::assert_compared(tests, 29);
+    conformance::assert_compared(checks, 91);
 }
 
 const RULES: &str = "

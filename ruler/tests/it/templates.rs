@@ -109,7 +109,7 @@ fn expand_rule(case: &Case, common: &Common) -> Result<String, String> {
 fn conformance_rules() {
     let file: RuleCases = read(&conformance::path("alerting"), "rule-templates.json");
     let compared = compare(file.cases.iter().map(|case| (case, expand_rule(case, &file.common))));
-    conformance::assert_compared(compared, 1);
+    conformance::assert_compared(compared, 133);
 }
 
 #[derive(Deserialize)]
@@ -187,7 +187,7 @@ fn expand_notification(case: &Case, datasets: &BTreeMap<String, Dataset>) -> Res
 #[test]
 fn conformance_notifications() {
     let compared = compare_notifications(&conformance::path("alerting"), "notification-templates.json");
-    conformance::assert_compared(compared, 1);
+    conformance::assert_compared(compared, 166);
 }
 
 /// Our own cases go further into formats, errors and HTML.

@@ -137,7 +137,7 @@ async fn conformance_answers_give_the_targets_of_prometheus_and_vmagent() -> Res
         let answer = async move |uri: Uri| Json(answers[format!("{port}{}", uri.path())].clone());
         cases = cases.replace(&format!("127.0.0.1:{port}"), &serve(Router::new().fallback(answer)).await?);
     }
-    conformance::assert_compared(items(&all["cases"]).len(), 1);
+    conformance::assert_compared(items(&all["cases"]).len(), 15);
     for case in serde_json::from_str::<Vec<Value>>(&cases)? {
         agent.configure(json!({"scrape_configs": [serde_saphyr::from_str::<Value>(&format!("job_name: j\n{}", text(&case["config"])))?]}))?;
         let (ours, theirs): (Value, _) =

@@ -71,7 +71,7 @@ async fn conformance_the_fixtures_give_what_node_exporter_makes_of_them() -> Res
             || series.starts_with("testmetric");
         is_collected && !NOT_COMPARED.iter().any(|part| series.contains(part))
     })?;
-    conformance::assert_compared(compared, 1);
+    conformance::assert_compared(compared, 1032);
     for file in std::fs::read_dir(root.join("textfile"))? {
         let file = file?;
         let Some(name) =
@@ -95,7 +95,7 @@ async fn conformance_the_fixtures_give_what_node_exporter_makes_of_them() -> Res
 #[tokio::test]
 async fn conformance_this_host_looks_as_it_does_to_node_exporter() -> Result<()> {
     let (agent, known) = (Agent::new(json!({}))?, conformance::json("agent/host_metrics.json"));
-    conformance::assert_compared(items(&known).len(), 1);
+    conformance::assert_compared(items(&known).len(), 245);
     let exporter = NodeExporter::start(agent.folder()).await?;
     let scrape = async || {
         anyhow::Ok(samples(

@@ -143,7 +143,7 @@ async fn conformance_scrapes_give_what_prometheus_made_of_them() -> Result<()> {
         (Arc::new(conformance::json("agent/scrape_cases.json")), Requests::default(), now_ms() - 5000);
     let (address, receiver) =
         (recorded_targets(Arc::clone(&cases), Arc::clone(&requests), now).await?, Receiver::start().await?);
-    conformance::assert_compared(items(&cases).len(), 1);
+    conformance::assert_compared(items(&cases).len(), 44);
     let (invalid, valid): (Vec<_>, Vec<_>) =
         items(&cases).iter().partition(|case| case["config_error"].is_string());
     for case in invalid {

@@ -66,7 +66,7 @@ async fn conformance_rules_and_configurations_are_managed_as_in_cortex() -> Resu
         }
         compared += 1;
     }
-    conformance::assert_compared(compared, 1);
+    conformance::assert_compared(compared, 32);
     cluster.finish().await
 }
 

@@ -43,7 +43,7 @@ async fn conformance_each_answer_is_as_prometheus_describes_it() -> Result<()> {
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{text}");
     let (requests, _) = text.split_once(" requests").context("the script prints a count")?;
-    conformance::assert_compared(requests.parse()?, 1);
+    conformance::assert_compared(requests.parse()?, 202);
     cluster.finish().await
 }
 

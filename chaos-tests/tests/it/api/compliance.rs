@@ -76,7 +76,7 @@ async fn conformance_answers_equal_prometheus_on_the_compliance_queries() -> Res
         .filter(|verdict| !verdict["difference"].is_null() && !is_older_rule(&verdict["expr"]))
         .map(|verdict| format!("{}: {}", verdict["expr"], verdict["difference"]))
         .collect();
-    conformance::assert_compared(verdicts.len(), 1);
+    conformance::assert_compared(verdicts.len(), 270);
     ensure!(unexpected.is_empty(), "{} queries differ:\n{}", unexpected.len(), unexpected.join("\n"));
     for (query, rule) in OLDER_RULES {
         let answer = endpoint.query(query, end_ms).await?.complete();

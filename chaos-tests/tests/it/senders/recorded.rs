@@ -96,7 +96,7 @@ async fn replay(cluster: &Cluster, tenant: &str, request: &Value, case: &Value) 
 async fn conformance_requests_are_stored_as_recorded() -> Result<()> {
     let cluster = cluster_with(&[json!({})]).await?;
     let recordings = recordings(["http", "grpc"])?;
-    conformance::assert_compared(recordings.len(), 1);
+    conformance::assert_compared(recordings.len(), 25);
     for (tenant, case) in recordings {
         // A second time changes nothing.
         for request in [0, 1].iter().flat_map(|_| items(&case["requests"]).iter().chain(case.get("request")))
@@ -111,7 +111,7 @@ async fn conformance_requests_are_stored_as_recorded() -> Result<()> {
             .context(tenant)?;
     }
     let cases = read("otlp-cases.json")?;
-    conformance::assert_compared(items(&cases).len(), 1);
+    conformance::assert_compared(items(&cases).len(), 67);
     for (number, case) in items(&cases).iter().enumerate() {
         let (tenant, name) = (format!("case-{number}"), text(&case["name"]).to_owned());
         if case["settings"].is_object() || name.contains("delta") {
@@ -136,7 +136,7 @@ async fn conformance_requests_are_stored_as_recorded() -> Result<()> {
 #[tokio::test]
 async fn conformance_lines_are_stored_as_recorded_also_by_a_node_that_stops() -> Result<()> {
     let recordings = recordings(["tcp", "udp"])?;
-    conformance::assert_compared(recordings.len(), 1);
+    conformance::assert_compared(recordings.len(), 11);
     let addresses: Vec<_> =
         free_ports(recordings.len()).iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let listeners = recordings.iter().zip(&addresses).map(|((tenant, _), address)| {

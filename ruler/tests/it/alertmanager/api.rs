@@ -102,5 +102,5 @@ fn conformance_answers() {
             failures.push(format!("{method} {path}\n got {status} {got}\nwant {} {want}", call["status"]));
         }
     }
-    super::finish(&failures, calls.len(), 1);
+    super::finish(&failures, calls.len(), 32);
 }

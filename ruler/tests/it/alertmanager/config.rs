@@ -18,7 +18,7 @@ fn conformance_configs() {
             failures.push(format!("{}: got {error:?}, want {}", case["name"], case["error"]));
         }
     }
-    super::finish(&failures, cases.len(), 1);
+    super::finish(&failures, cases.len(), 29);
 }
 
 /// A duration as Go prints it.
@@ -61,7 +61,7 @@ fn conformance_routes() {
             }
         }
     }
-    super::finish(&failures, checks, 1);
+    super::finish(&failures, checks, 24);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn conformance_time_intervals() {
             }
         }
     }
-    super::finish(&failures, checks, 1);
+    super::finish(&failures, checks, 38);
 }
 
 #[test]

@@ -28,5 +28,5 @@ fn conformance_matchers() {
             }
         }
     }
-    super::finish(&failures, checks, 1);
+    super::finish(&failures, checks, 138);
 }

@@ -142,5 +142,5 @@ fn conformance_payloads() {
             _ => failures.push(format!("{}: {} candidates", case["receiver"], differences.len())),
         }
     }
-    super::finish(&failures, cases.len(), 1);
+    super::finish(&failures, cases.len(), 12);
 }

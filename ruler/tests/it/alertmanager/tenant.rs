@@ -17,7 +17,7 @@ fn conformance_posts() {
             failures.push(format!("{}: got {got:?}, want {}", call["request"], call["response"]));
         }
     }
-    super::finish(&failures, checks, 1);
+    super::finish(&failures, checks, 3);
 }
 
 #[test]

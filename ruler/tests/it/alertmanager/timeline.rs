@@ -192,7 +192,7 @@ fn compare(events: &[Value], mut sent: Vec<Sent>) {
         format!("unexpected: {:.2} {path} {status} {seen:?}", (at.0 - START_MS) as f64 / 1000.0)
     };
     failures.extend(sent.iter().map(unexpected));
-    super::finish(&failures, checks, 1);
+    super::finish(&failures, checks, 27);
 }
 
 #[test]
