@@ -29,6 +29,8 @@ pub(super) fn is_step_invariant(expr: &Expr) -> bool {
                 reads = true;
                 continue;
             }
+            // The window of any other subquery moves, even if its expression is pinned.
+            ExprKind::Subquery(_) => return false,
             ExprKind::Call(call) if depends_on_step(call.function.id, &call.args) => return false,
             _ => {}
         }
@@ -120,6 +122,7 @@ mod tests {
             ("x @ 1", true),
             ("rate(x[5m] @ start()) + 1", true),
             ("max_over_time(rate(x[5m])[1h:1m] @ 5)", true),
+            ("count_over_time((x @ 5)[90s:1m])", false),
             ("timestamp(x @ 1)", true),
             ("timestamp(x @ 1 + 0)", false),
             ("x @ 1 + x", false),
