@@ -14,56 +14,61 @@ const ALERTS: usize = 200;
 /// The promise, for 99 of 100 alerts.
 const PROMISED_MS: i64 = 30_000;
 
-#[tokio::test]
-async fn people_hear_within_half_a_minute_though_a_node_dies() -> Result<()> {
-    let mut cluster = Cluster::start_with(ClusterOptions {
-        nodes: 3,
-        with_default_shards: true,
-        ..ClusterOptions::default()
-    })
-    .await?;
-    cluster.tolerate(Tolerance::Warnings);
-    // The node that notifies dies, while rules of a third of the alerts are evaluated there, too.
-    let leaders = shard_leaders(&cluster, 0).await?;
-    let desk = Fingerprint::of(&TenantId::new(TENANT)?, "").shard(u16::try_from(leaders.len())?);
-    let doomed = leaders[usize::from(desk.0)];
-    let (endpoint, inbox) = (cluster.endpoint((doomed + 1) % 3, TENANT), Inbox::open().await?);
-    // The defaults of Saturn: groups by name, 5 seconds of waiting for others; rules every 15 seconds.
-    let config = format!(
-        "{{route: {{receiver: hook, group_by: [alertname], group_wait: 5s}}, \
+mod timing {
+    use super::*;
+
+    #[tokio::test]
+    async fn people_hear_within_half_a_minute_though_a_node_dies() -> Result<()> {
+        let mut cluster = Cluster::start_with(ClusterOptions {
+            nodes: 3,
+            with_default_shards: true,
+            ..ClusterOptions::default()
+        })
+        .await?;
+        cluster.tolerate(Tolerance::Warnings);
+        // The node that notifies dies, while rules of a third of the alerts are evaluated there, too.
+        let leaders = shard_leaders(&cluster, 0).await?;
+        let desk = Fingerprint::of(&TenantId::new(TENANT)?, "").shard(u16::try_from(leaders.len())?);
+        let doomed = leaders[usize::from(desk.0)];
+        let (endpoint, inbox) = (cluster.endpoint((doomed + 1) % 3, TENANT), Inbox::open().await?);
+        // The defaults of Saturn: groups by name, 5 seconds of waiting for others; rules every 15 seconds.
+        let config = format!(
+            "{{route: {{receiver: hook, group_by: [alertname], group_wait: 5s}}, \
          receivers: [{{name: hook, webhook_configs: [{{url: '{}'}}]}}]}}",
-        inbox.url
-    );
-    configure(&endpoint, &config).await?;
-    for id in 0..ALERTS {
-        let rule = format!("{{alert: Signal{id}, expr: 'signal{{id=\"{id}\"}} > 0'}}");
-        set_rules(&endpoint, "ns", &format!("{{name: g{id}, rules: [{rule}]}}")).await?;
-    }
-    signal(&endpoint, 0..ALERTS, 0.0).await?;
-    let mut broken_ms = Vec::new();
-    for id in 0..ALERTS {
-        if id == ALERTS / 3 {
-            cluster.kill9(doomed)?;
+            inbox.url
+        );
+        configure(&endpoint, &config).await?;
+        for id in 0..ALERTS {
+            let rule = format!("{{alert: Signal{id}, expr: 'signal{{id=\"{id}\"}} > 0'}}");
+            set_rules(&endpoint, "ns", &format!("{{name: g{id}, rules: [{rule}]}}")).await?;
         }
-        let written = eventually("a signal is written", Duration::from_secs(20), async || {
-            signal(&endpoint, [id], 1.0).await.map(Some)
-        });
-        written.await?;
-        broken_ms.push(now_ms());
-        tokio::time::sleep(Duration::from_millis(250)).await;
+        signal(&endpoint, 0..ALERTS, 0.0).await?;
+        let mut broken_ms = Vec::new();
+        for id in 0..ALERTS {
+            if id == ALERTS / 3 {
+                cluster.kill9(doomed)?;
+            }
+            let written = eventually("a signal is written", Duration::from_secs(20), async || {
+                signal(&endpoint, [id], 1.0).await.map(Some)
+            });
+            written.await?;
+            broken_ms.push(now_ms());
+            tokio::time::sleep(Duration::from_millis(250)).await;
+        }
+        let first_told = |id: usize| {
+            let name = format!("Signal{id}");
+            inbox.told().into_iter().find(|told| told.is_firing && told.labels["alertname"] == name)
+        };
+        eventually("all alerts are reported", Duration::from_secs(90), async || {
+            Ok((0..ALERTS).all(|id| first_told(id).is_some()).then_some(()))
+        })
+        .await?;
+        let latency =
+            |(id, broken): (usize, &i64)| first_told(id).map_or(i64::MAX, |told| told.at_ms - broken);
+        let mut latencies: Vec<i64> = broken_ms.iter().enumerate().map(latency).collect();
+        latencies.sort_unstable();
+        let (median, most) = (latencies[ALERTS / 2], latencies[ALERTS * 99 / 100]);
+        ensure!(most < PROMISED_MS, "median {median} ms, 99th percentile {most} ms");
+        cluster.finish().await
     }
-    let first_told = |id: usize| {
-        let name = format!("Signal{id}");
-        inbox.told().into_iter().find(|told| told.is_firing && told.labels["alertname"] == name)
-    };
-    eventually("all alerts are reported", Duration::from_secs(90), async || {
-        Ok((0..ALERTS).all(|id| first_told(id).is_some()).then_some(()))
-    })
-    .await?;
-    let latency = |(id, broken): (usize, &i64)| first_told(id).map_or(i64::MAX, |told| told.at_ms - broken);
-    let mut latencies: Vec<i64> = broken_ms.iter().enumerate().map(latency).collect();
-    latencies.sort_unstable();
-    let (median, most) = (latencies[ALERTS / 2], latencies[ALERTS * 99 / 100]);
-    ensure!(most < PROMISED_MS, "median {median} ms, 99th percentile {most} ms");
-    cluster.finish().await
 }

@@ -255,6 +255,8 @@ impl Kubelet {
                 "sh",
             ])
             .args(args)
+            // The image has its own certificate authorities.
+            .env_remove("SSL_CERT_FILE")
             .envs(environment.iter().cloned())
             .env("POD", &name)
             .env("ROOTFS", self.folder.join("rootfs"))
