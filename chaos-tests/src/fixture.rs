@@ -41,7 +41,7 @@ pub struct Recorded {
     pub is_archived: bool,
 }
 
-/// What a fixture holds.
+/// The expected responses and the credentials of a fixture.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Contents {
     /// Responses about samples, rules, silences, dashboards, tenants and keys.

@@ -13,7 +13,7 @@ use crate::frontend::{
 };
 use crate::{QueryError, tenants};
 
-/// What was found for one request.
+/// The result of one data request.
 enum Found {
     Series(Fetched),
     Groups(PartialGroups),

@@ -37,8 +37,8 @@ pub struct PowerCutDisk {
 }
 
 impl PowerCutDisk {
-    /// Makes and mounts a disk; its image and mount point are in `folder`, with `name` in theirs. Only the calling thread, and
-    /// what it starts afterwards, sees the disk.
+    /// Makes and mounts a disk; its image and mount point are in `folder`, with `name` in theirs. The mount is visible only to
+    /// the calling thread and to the threads and processes that it starts later.
     pub fn create(folder: &Path, name: &str) -> Result<Self> {
         let hint =
             "power-cut tests mount a loop device: run them as root on a host with loop devices and e2fsprogs";

@@ -13,7 +13,7 @@ use saturn_query_frontend::LabelFilters;
 
 use super::error::ApiError;
 
-/// What a group of endpoints does with label filters.
+/// Whether a group of endpoints applies or rejects label filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Filtering {
     /// The handlers apply the filters, or they neither show nor change data of a tenant.
