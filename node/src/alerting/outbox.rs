@@ -23,6 +23,8 @@ use crate::access::networks::Networks;
 
 /// How long a receiver may take if its configuration does not say it.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// Timeout of a whole SMTP conversation.
+const MAIL_TIMEOUT: Duration = Duration::from_secs(15);
 /// So much of an answer is read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// The port of mail servers that begin with TLS.
@@ -178,7 +180,12 @@ impl Outbox {
         };
         let to = mail.to.iter().map(address).collect::<Result<_, _>>()?;
         let envelope = Envelope::new(Some(address(&mail.from)?), to).map_err(Unsent::never)?;
-        let sent = transport.build().send_raw(&envelope, mail.to_message().as_bytes()).await;
+        // The transport's own timeout covers only the connection attempt.
+        let (transport, message) = (transport.build(), mail.to_message());
+        let sent =
+            tokio::time::timeout(MAIL_TIMEOUT, transport.send_raw(&envelope, message.as_bytes())).await;
+        let sent = sent
+            .map_err(|_| Unsent::later(format!("{host}:{port} did not respond within {MAIL_TIMEOUT:?}")))?;
         sent.map(drop).map_err(|error| Unsent { may_come: !error.is_permanent(), error: chain(&error) })
     }
 
@@ -279,4 +286,48 @@ fn chain(error: &dyn std::error::Error) -> String {
         source = cause.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use saturn_model::TimestampMs;
+    use saturn_ruler::alertmanager::notifier::{self, Notifier, NotifierSettings};
+    use saturn_ruler::alertmanager::state::State;
+    use saturn_ruler::alertmanager::tenant::TenantConfig;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_mail_server_causes_a_retry() -> anyhow::Result<()> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+        let config = format!(
+            "{{route: {{receiver: a, group_wait: 0s}}, receivers: [{{name: a, email_configs: \
+             [{{smarthost: '{}', from: a@example.com, to: b@example.com}}]}}]}}",
+            listener.local_addr()?
+        );
+        let now = TimestampMs(1_700_000_000_000);
+        let tenant =
+            TenantConfig::read(&serde_json::json!({ "alertmanager_config": config }).to_string(), now)?;
+        let mut notifier =
+            Notifier::new(Arc::new(tenant.config), NotifierSettings::default(), State::default());
+        let labels = [("alertname".to_owned(), "Down".to_owned())].into();
+        notifier.apply(notifier.receive(now, [notifier::PostedAlert { labels, ..Default::default() }]));
+        notifier.apply(notifier.tick(now));
+        let delivery = notifier.take_deliveries(now).remove(0);
+        let integration = notifier.integration(&delivery.target).context("no integration")?;
+
+        let outbox = Outbox::new(Networks(vec!["127.0.0.1/32".parse()?]))?;
+        let context = Context { templates: &tenant.templates, external_url: "", acknowledge_url: "", now };
+        let send = tokio::time::timeout(2 * MAIL_TIMEOUT, outbox.send(integration, &delivery, context));
+        let accept = async {
+            let connection = listener.accept().await;
+            tokio::time::pause();
+            connection
+        };
+        let (verdict, _connection) = tokio::join!(send, accept);
+        assert_eq!(verdict?.outcome, Outcome::Retry { after_ms: None });
+        Ok(())
+    }
 }

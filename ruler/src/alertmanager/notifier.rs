@@ -180,8 +180,8 @@ impl Notifier {
         waiting.map(|delivery| delivery.next_attempt).chain(due).min()
     }
 
-    /// The committed notifications for which it is time. Each is returned once: the server sends it before its deadline and
-    /// reports the outcome.
+    /// The committed notifications for which it is time. Each is returned once: the server sends it and must report the
+    /// outcome, because its group waits for that.
     pub fn take_deliveries(&mut self, now: TimestampMs) -> Vec<Delivery> {
         let draft = Draft::new(&self.state);
         let is_due =
@@ -198,11 +198,6 @@ impl Notifier {
         for (_, key) in self.state.due().take_while(|(time, _)| *time <= now) {
             match key {
                 Key::Group(id) => flush.group(&mut draft, id),
-                Key::Delivery(id) => {
-                    if let Some(delivery) = draft.delivery(id).cloned() {
-                        finish(&mut draft, &delivery, now, None);
-                    }
-                }
                 Key::Notified(group_key, target) => forget(&mut draft, group_key, target, now),
                 _ => draft.delete(key.clone()),
             }

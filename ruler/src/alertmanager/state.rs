@@ -11,9 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::matchers::LabelSet;
 use super::silences::Silence;
 
-/// How long after its deadline the outcome of a notification can still arrive. Without one it failed.
-const ANSWER_DELAY_MS: i64 = 5_000;
-
 /// What identifies an alert: the fingerprint of its labels.
 pub type AlertId = u64;
 
@@ -176,7 +173,7 @@ pub struct Delivery {
     pub attempts: u32,
     /// When it is tried next.
     pub next_attempt: TimestampMs,
-    /// When to give up.
+    /// When to stop retrying after failed attempts.
     pub deadline: TimestampMs,
 }
 
@@ -273,11 +270,11 @@ impl Record {
     /// When something must happen to this row even if nobody asks.
     fn due_at(&self) -> Option<TimestampMs> {
         match self {
-            Self::Alert(_) | Self::Budget(_) => None,
+            // A delivery ends only with an outcome. If it expired during a failover, it would be sent again under a new id.
+            Self::Alert(_) | Self::Budget(_) | Self::Delivery(_) => None,
             Self::Silence(silence) => Some(silence.forgotten_at()),
             Self::Group(group) => group.deliveries.is_empty().then_some(group.next_flush),
             Self::Notified(notified) => Some(notified.expires_at),
-            Self::Delivery(delivery) => Some(TimestampMs(delivery.deadline.0 + ANSWER_DELAY_MS)),
             Self::Acknowledgement(acknowledgement) => Some(acknowledgement.until),
         }
     }

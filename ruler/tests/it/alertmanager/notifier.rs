@@ -107,6 +107,22 @@ fn a_node_that_takes_over_sends_again_under_the_same_id() {
 }
 
 #[test]
+fn a_slow_failover_or_a_late_outcome_does_not_change_the_id() {
+    let mut server = server(CONFIG);
+    post(&mut server, 0.0, posted("X", None));
+    server.commit(server.notifier.tick(at(2.0)));
+    let sent = server.notifier.take_deliveries(at(2.0));
+    assert!(sent[0].deadline < at(30.0));
+    server.restart();
+    server.commit(server.notifier.tick(at(60.0)));
+    assert_eq!(server.notifier.take_deliveries(at(60.0)), sent);
+    server.commit(server.notifier.tick(at(120.0)));
+    server.commit(server.notifier.outcome(at(120.0), &sent[0].id, &Outcome::Delivered { receipt: None }));
+    server.commit(server.notifier.tick(at(121.0)));
+    assert_eq!(server.notifier.take_deliveries(at(121.0)), [], "the late outcome counts");
+}
+
+#[test]
 fn a_flood_becomes_one_message_for_people_and_a_queue_for_machines() {
     let config = "
 global: {smtp_smarthost: 'h:25', smtp_from: a@x.org}
