@@ -255,8 +255,9 @@ impl Kubelet {
                 "sh",
             ])
             .args(args)
-            // The image has its own certificate authorities.
-            .env_remove("SSL_CERT_FILE")
+            // A pod inherits nothing from its host. The search path is for the script that enters it.
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .envs(environment.iter().cloned())
             .env("POD", &name)
             .env("ROOTFS", self.folder.join("rootfs"))
