@@ -2,13 +2,14 @@
 import { existsSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { AxeBuilder } from '@axe-core/playwright';
+import axe from 'axe-core';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, expect, onTestFailed } from 'vitest';
 
 export const URL_BASE = process.env.SATURN_URL ?? 'http://127.0.0.1:9090/';
 const PROGRAMS = [
   process.env.CHROMIUM ?? '',
+  '/usr/bin/chromium-headless-shell',
   '/usr/bin/chromium',
   '/usr/bin/chromium-browser',
   '/usr/bin/google-chrome',
@@ -35,12 +36,26 @@ export interface Visitor {
   barriers: (themes: ('light' | 'dark')[]) => Promise<string[]>;
 }
 
+/** Runs the accessibility checks. The checker is large, so it is loaded once for each document. */
+async function violations(page: Page): Promise<axe.Result[]> {
+  if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
+  return page.evaluate(async () => {
+    const results = await (window as unknown as { axe: typeof axe }).axe.run({
+      runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice'],
+      resultTypes: ['violations'],
+    });
+    return results.violations;
+  });
+}
+
 export async function visit(
   options: { width?: number; height?: number; credential?: string } = {},
 ): Promise<Visitor> {
   const program = PROGRAMS.find(existsSync);
   if (!program)
-    throw new Error('there is no browser: install Debian’s package chromium, or name one in CHROMIUM');
+    throw new Error(
+      'there is no browser: install Debian’s package chromium-headless-shell, or name one in CHROMIUM',
+    );
   browser ??= await chromium.launch({ executablePath: program, args: [...QUIET, NO_GPU] });
   const viewport = { width: options.width ?? 1280, height: options.height ?? 860 };
   const context = await browser.newContext({ viewport, colorScheme: 'light' });
@@ -74,10 +89,7 @@ export async function visit(
       const found: string[] = [];
       for (const colorScheme of themes) {
         await page.emulateMedia({ colorScheme });
-        const { violations } = await new AxeBuilder({ page })
-          .withTags(['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice'])
-          .analyze();
-        for (const { id, nodes } of violations) {
+        for (const { id, nodes } of await violations(page)) {
           for (const { target, failureSummary } of nodes)
             found.push(`${id}, ${colorScheme}: ${target.join(' ')} ${failureSummary}`);
         }
