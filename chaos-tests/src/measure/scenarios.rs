@@ -162,11 +162,12 @@ pub struct Stage {
     network: PrivateNetwork,
     disks: Vec<PowerCutDisk>,
     writers: u32,
+    write_pause: Duration,
 }
 
 impl Stage {
-    /// Starts the cluster; its disks are made in `folder`.
-    pub async fn start(network: PrivateNetwork, folder: &Path) -> Result<Self> {
+    /// Starts the cluster; its disks are made in `folder`. Each writer waits for `write_pause` between two requests.
+    pub async fn start(network: PrivateNetwork, folder: &Path, write_pause: Duration) -> Result<Self> {
         let disks: Vec<PowerCutDisk> = (0..NODES)
             .map(|index| PowerCutDisk::create(folder, &format!("disk-{index}")))
             .collect::<Result<_>>()?;
@@ -179,7 +180,7 @@ impl Stage {
         };
         let mut cluster = Cluster::start_with(options).await?;
         cluster.tolerate(Tolerance::Errors);
-        Ok(Self { cluster, network, disks, writers: 0 })
+        Ok(Self { cluster, network, disks, writers: 0, write_pause })
     }
 
     /// Ends the cluster.
@@ -260,7 +261,7 @@ impl Stage {
         self.writers += 1;
         let all: Vec<_> = (0..NODES).map(|node| self.cluster.endpoint(node, TENANT)).collect();
         let (targets, retries) = if index == NODES { (all, 40) } else { (vec![all[index].clone()], 0) };
-        let pause = Duration::from_millis(20);
+        let pause = self.write_pause;
         Writer::start(WriterOptions { number: self.writers, lanes: 20, targets, retries, pause })
     }
 

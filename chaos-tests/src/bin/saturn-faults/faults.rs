@@ -9,6 +9,7 @@ use saturn_chaos_tests::{in_private_network, write_table};
 
 /// How long each fault lasts.
 const LASTING: Duration = Duration::from_secs(15);
+const WRITE_PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) fn execute(file: &Path, seed: Option<usize>) -> Result<()> {
     let seed = seed.unwrap_or(usize::try_from(std::process::id())? % 1000);
@@ -16,7 +17,7 @@ pub(crate) fn execute(file: &Path, seed: Option<usize>) -> Result<()> {
     let started = Instant::now();
     let rows = in_private_network(async |network| {
         let folder = tempfile::tempdir()?;
-        let mut stage = Stage::start(network, folder.path()).await?;
+        let mut stage = Stage::start(network, folder.path(), WRITE_PAUSE).await?;
         let mut rows = Vec::new();
         for (number, fault) in Fault::ALL.into_iter().enumerate() {
             let row = stage.suffer(fault, (seed + number) % 3, LASTING).await?;

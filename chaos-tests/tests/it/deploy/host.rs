@@ -57,7 +57,7 @@ impl Host {
         ensure!(debian.is_dir(), "{} is missing: run `xtask/install-deps.sh test` as root", debian.display());
         let root = folder.join(format!("host-{number}"));
         run(Command::new("cp").arg("-a").arg(&debian).arg(&root))?;
-        run(Command::new("cp").arg("-rlT").arg(packages).arg(root.join("root")))?;
+        run(Command::new("cp").arg("-rT").arg(packages).arg(root.join("root")))?;
         let mut command = Command::new("sh");
         command.args(["-ec", BOOT]).arg(&root);
         let boot = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn()?;

@@ -27,7 +27,7 @@ fn the_commands_of_the_installation_work() -> Result<()> {
         all(&install, "sh")?;
     let [settings, remote_write] = all(&install, "yaml")?;
     let folder = tempfile::tempdir()?;
-    let packages = packages::make(folder.path())?;
+    let packages = packages::make()?;
     in_network_of_hosts(|| {
         let boot = |number| Host::boot(folder.path(), number, &packages);
         let hosts = [boot(1)?, boot(2)?, boot(3)?];

@@ -59,10 +59,17 @@ test ! -e /var/lib/saturn
 test ! -e /etc/saturn
 "#;
 
-/// Makes the packages in a new folder.
-pub(super) fn make(folder: &Path) -> Result<PathBuf> {
-    let (binaries, packages) = (folder.join("bin"), folder.join("dist"));
-    std::fs::create_dir(&binaries)?;
+/// Returns the folder of the packages. The first test of a run builds them, and the others reuse them.
+pub(super) fn make() -> Result<PathBuf> {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
+    let (binaries, packages, built_by) = (folder.join("bin"), folder.join("dist"), folder.join("run-id"));
+    std::fs::create_dir_all(&binaries)?;
+    let lock = std::fs::File::create(folder.join("lock"))?;
+    lock.lock()?;
+    let run_id = std::env::var("NEXTEST_RUN_ID").unwrap_or_else(|_| std::process::id().to_string());
+    if std::fs::read_to_string(&built_by).is_ok_and(|id| id == run_id) {
+        return Ok(packages);
+    }
     let built = SaturnBinaries::locate();
     // To pack their debug information as well would take half a minute.
     for (program, name) in
@@ -76,13 +83,14 @@ pub(super) fn make(folder: &Path) -> Result<PathBuf> {
     let mut command = Command::new(xtask);
     command.arg("dist").args([&binaries, &packages]);
     run(command.env("DPKG_DEB_COMPRESSOR_TYPE", "none").env("GZIP", "-1"))?;
+    std::fs::write(built_by, run_id)?;
     Ok(packages)
 }
 
 #[test]
 fn the_packages_install_run_and_leave_and_the_other_files_are_valid() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let packages = make(folder.path())?;
+    let packages = make()?;
     run(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&packages))?;
 
     let compose = packages.join("compose.yaml");

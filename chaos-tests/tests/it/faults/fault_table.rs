@@ -7,12 +7,14 @@ use saturn_chaos_tests::in_private_network;
 use saturn_chaos_tests::scenarios::{Fault, Stage};
 
 const LASTING: Duration = Duration::from_secs(6);
+/// Longer than in `make faults`, which has the machine to itself.
+const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
 #[test]
 fn faults_lose_nothing_and_are_seen() -> Result<()> {
     in_private_network(async |network| {
         let folder = tempfile::tempdir()?;
-        let mut stage = Stage::start(network, folder.path()).await?;
+        let mut stage = Stage::start(network, folder.path(), WRITE_PAUSE).await?;
         let faults = [Fault::Pause, Fault::BrokenDisks, Fault::PowerCut];
         for (number, fault) in faults.into_iter().enumerate() {
             stage.suffer(fault, number % 3, LASTING).await?.check()?;
