@@ -164,12 +164,17 @@ fuzz: build-deps ## all decoders of senders under libFuzzer (FUZZ_SECONDS=n, SEE
 	cargo run --manifest-path proto/fuzz/Cargo.toml --target host-tuple --config 'target."cfg(all())".rustflags=[$(COVERAGE)]' -- \
 		-max_total_time=$(FUZZ_SECONDS) -max_len=4096 -timeout=5 -artifact_prefix=$(CACHE)/ $(CACHE)/corpus $(SEED_DIR)
 
+# Repeated only after a change in ui/. The folders are listed too, so that a deleted file counts.
+UI_LINTED := ui/node_modules/.linted
+$(UI_LINTED): $(PAGES) $(wildcard ui/.prettier*) $(shell find ui/src ui/journeys)
+	cd ui && npm run lint --silent
+	@touch $@
+
 .PHONY: lint
-lint: rocksdb ## format check, clippy without warnings, cargo xtask tidy
+lint: rocksdb $(UI_LINTED) ## format check, clippy without warnings, cargo xtask tidy
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	cargo run --quiet --locked --package xtask -- tidy
-	cd ui && npm run lint --silent
 
 .PHONY: fmt
 fmt: ## format the code

@@ -1,5 +1,18 @@
 #!/usr/bin/env bash
 # Runs one test for nextest, and appends its wall time and its CPU time, with that of its processes, to $TEST_TIMES.
 [[ -n ${NEXTEST_TEST_NAME:-} ]] || exec "$@"
+
+# Every HTTP client loads the system's certificate authorities, which takes longer than most requests. No test needs them.
+# Cargo sets both variables, so this is the first place where they can be changed.
+one_authority=/usr/share/ca-certificates/mozilla/ISRG_Root_X1.crt
+if [[ -r $one_authority ]]; then
+    export SSL_CERT_FILE=$one_authority
+    unset SSL_CERT_DIR
+fi
+
+if [[ -n ${ONLY_TIMING_TESTS_HAVE_PRIORITY:-} && $NEXTEST_TEST_NAME != *timing::* ]]; then
+    set -- chrt --idle 0 "$@"
+fi
+
 TIMEFORMAT="%R %U %S $NEXTEST_BINARY_ID $NEXTEST_TEST_NAME"
 { time "$@" 2>&3 3>&-; } 3>&2 2>>"$TEST_TIMES"

@@ -5,20 +5,15 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 black_box='binary_id(saturn-chaos-tests::it)'
-timing='test(/(^|::)timing::/)'
+timing="($black_box and test(/(^|::)timing::/))"
+# Long tests that only compute and never look at a clock. They use the CPU time that the timing tests leave idle.
+models='(binary_id(saturn-ring::it) or binary(sim) or (package(saturn-storage) and test(/^(model|damage)_tests::/)) or test(/^retention::kept_samples::/))'
 # Without the conformance cases, the tests that read them are skipped by name.
 if [[ -d ../shared ]]; then runnable='all()' ui_runnable=''; else runnable='not test(conformance)' ui_runnable='^(?!.*conformance)'; fi
 
 export TEST_TIMES=${CARGO_TARGET_DIR:-target}/test-times.txt
 : >"$TEST_TIMES"
 failed=()
-
-# Every HTTP client loads the system's certificate authorities, which takes longer than most requests. No test needs them.
-one_authority=/usr/share/ca-certificates/mozilla/ISRG_Root_X1.crt
-if [[ -r $one_authority ]]; then
-    export SSL_CERT_FILE=$one_authority
-    unset SSL_CERT_DIR
-fi
 
 # The peers and tools written in Go live briefly, so they may trade memory for CPU time.
 export GOGC=400
@@ -27,7 +22,7 @@ export GOGC=400
 phase() {
     echo "== $1"
     cargo nextest run --locked --workspace --profile "${NEXTEST_PROFILE:-default}" --no-tests=pass \
-        --config "target.'cfg(all())'.runner='$PWD/xtask/time-test.sh'" -E "($2) and $runnable" "${@:3}" || failed+=("$1")
+        --config "target.'cfg(all())'.runner='$PWD/xtask/run-test.sh'" -E "($2) and $runnable" "${@:3}" || failed+=("$1")
 }
 
 ui_tests() {
@@ -57,9 +52,9 @@ report() {
 case ${1:-} in
 all)
     ui_tests
-    phase "unit tests" "not $black_box"
-    phase "black-box tests" "$black_box and not $timing" --test-threads "$((4 * $(nproc)))"
-    phase "timing tests" "$black_box and $timing" --test-threads 1
+    phase "unit tests" "not $black_box and not $models"
+    phase "black-box tests" "$black_box and not $timing and not $models" --test-threads "$((4 * $(nproc)))"
+    ONLY_TIMING_TESTS_HAVE_PRIORITY=1 phase "timing tests and models" "$timing or $models" --test-threads "$((1 + $(nproc)))"
     report
     ;;
 changed)
