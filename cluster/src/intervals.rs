@@ -12,7 +12,7 @@ const VARIABLE: &str = "SATURN_TEST_INTERVALS";
 
 static CURRENT: OnceLock<Intervals> = OnceLock::new();
 
-/// See the module's description.
+/// The periods of background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Intervals {
     /// Between two rounds of retention and compaction.
