@@ -11,7 +11,7 @@ use serde_json::Value;
 const LIMIT: Duration = Duration::from_secs(30);
 /// A node that hears from the others must know within this time that a key is revoked.
 const REVOKED_WITHIN: Duration = Duration::from_secs(10);
-/// A node that hears from nobody refuses changes after a minute.
+/// A node that hears from nobody refuses changes after this time. The default is a minute.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(15);
 
 /// Nodes that let nobody in without a credential.
