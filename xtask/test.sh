@@ -54,7 +54,7 @@ all)
     ui_tests
     phase "unit tests" "not $black_box and not $models"
     phase "black-box tests" "$black_box and not $timing and not $models" --test-threads "$((4 * $(nproc)))"
-    ONLY_TIMING_TESTS_HAVE_PRIORITY=1 phase "timing tests and models" "$timing or $models" --test-threads "$((1 + $(nproc)))"
+    ONLY_TIMING_TESTS_HAVE_PRIORITY=1 phase "timing tests and models" "$timing or $models" --test-threads "$((2 + $(nproc)))"
     report
     ;;
 changed)

@@ -55,38 +55,6 @@ fn keeps(agent: &AgentReport, id: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn twenty_agents_return_from_a_wrong_configuration_and_the_page_says_why() -> Result<()> {
-    let cluster = small_cluster(1).await?;
-    let agents = (0..20).map(|number| start(&cluster, number)).collect::<Result<Vec<_>>>()?;
-    fleet_is(&cluster, "all are known", |fleet| fleet.total == 20).await?;
-    let scraping = |target: String| json!({"scrape_configs": [{"job_name": "web", "static_configs": [{"targets": [target]}]}]});
-    roll_out(&cluster, &scraping(target().await?), &["--at-once", "--step=1s"])?;
-    let all_keep_the_good_one = |fleet: &FleetReport| fleet.agents.iter().all(|agent| keeps(agent, "web@1"));
-    fleet_is(&cluster, "a good one is kept", |fleet| {
-        fleet.configs[0].state == "done" && all_keep_the_good_one(fleet)
-    })
-    .await?;
-
-    shows(&cluster.endpoint(0, TENANT), "count(m{instance=~'host-..:.+'})", "20").await?;
-
-    let began = Instant::now();
-    roll_out(&cluster, &scraping(free_address()), &["--at-once"])?;
-    fleet_is(&cluster, "all try a wrong one", |fleet| fleet.configs[0].running == 20).await?;
-    fleet_is(&cluster, "all are back", |fleet| {
-        fleet.configs[0].running == 0 && fleet.configs[0].state == "stopped"
-    })
-    .await?;
-    println!("all 20 agents were back after {:.0?}", began.elapsed());
-    ensure!(began.elapsed() < ROLLED_BACK_WITHIN / time_scale());
-    fleet_is(&cluster, "all targets are up again", all_keep_the_good_one).await?;
-    let listed = cluster.saturnctl(0, &["agents", "config", "ls"])?;
-    ensure!(listed.contains("job web has 0 targets up, and had 1"), "{listed}");
-    travel("fleet", &cluster.url(0), &[]).await?;
-    drop(agents);
-    cluster.finish().await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_configuration_that_ends_delivery_reaches_one_agent_which_heals_itself() -> Result<()> {
     let cluster = small_cluster(1).await?;
     let agents = (0..3).map(|number| start(&cluster, number)).collect::<Result<Vec<_>>>()?;
@@ -141,4 +109,41 @@ async fn a_silent_host_keeps_its_series_through_a_restart_of_the_cluster_until_i
     until("it retires", async || agent.says(&["retire"]).await.map(drop)).await?;
     shows(&store, &format!("absent({{job='node'}} or {LAST_SEEN})"), "1").await?;
     cluster.finish().await
+}
+
+mod timing {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn twenty_agents_return_from_a_wrong_configuration_and_the_page_says_why() -> Result<()> {
+        let cluster = small_cluster(1).await?;
+        let agents = (0..20).map(|number| start(&cluster, number)).collect::<Result<Vec<_>>>()?;
+        fleet_is(&cluster, "all are known", |fleet| fleet.total == 20).await?;
+        let scraping = |target: String| json!({"scrape_configs": [{"job_name": "web", "static_configs": [{"targets": [target]}]}]});
+        roll_out(&cluster, &scraping(target().await?), &["--at-once", "--step=1s"])?;
+        let all_keep_the_good_one =
+            |fleet: &FleetReport| fleet.agents.iter().all(|agent| keeps(agent, "web@1"));
+        fleet_is(&cluster, "a good one is kept", |fleet| {
+            fleet.configs[0].state == "done" && all_keep_the_good_one(fleet)
+        })
+        .await?;
+
+        shows(&cluster.endpoint(0, TENANT), "count(m{instance=~'host-..:.+'})", "20").await?;
+
+        let began = Instant::now();
+        roll_out(&cluster, &scraping(free_address()), &["--at-once"])?;
+        fleet_is(&cluster, "all try a wrong one", |fleet| fleet.configs[0].running == 20).await?;
+        fleet_is(&cluster, "all are back", |fleet| {
+            fleet.configs[0].running == 0 && fleet.configs[0].state == "stopped"
+        })
+        .await?;
+        println!("all 20 agents were back after {:.0?}", began.elapsed());
+        ensure!(began.elapsed() < ROLLED_BACK_WITHIN / time_scale());
+        fleet_is(&cluster, "all targets are up again", all_keep_the_good_one).await?;
+        let listed = cluster.saturnctl(0, &["agents", "config", "ls"])?;
+        ensure!(listed.contains("job web has 0 targets up, and had 1"), "{listed}");
+        travel("fleet", &cluster.url(0), &[]).await?;
+        drop(agents);
+        cluster.finish().await
+    }
 }
