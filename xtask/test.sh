@@ -5,9 +5,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 black_box='binary_id(saturn-chaos-tests::it)'
-timing="($black_box and test(/(^|::)timing::/))"
-# Long tests that only compute and never look at a clock. They use the CPU time that the timing tests leave idle.
-models='(binary_id(saturn-ring::it) or binary(sim) or (package(saturn-storage) and test(/^(model|damage)_tests::/)) or test(/^retention::kept_samples::/))'
+timing_and_models='(group(timing) or group(models))'
 # Without the conformance cases, the tests that read them are skipped by name.
 if [[ -d ../shared ]]; then runnable='all()' ui_runnable=''; else runnable='not test(conformance)' ui_runnable='^(?!.*conformance)'; fi
 
@@ -52,9 +50,9 @@ report() {
 case ${1:-} in
 all)
     ui_tests
-    phase "unit tests" "not $black_box and not $models"
-    phase "black-box tests" "$black_box and not $timing and not $models" --test-threads "$((4 * $(nproc)))"
-    ONLY_TIMING_TESTS_HAVE_PRIORITY=1 phase "timing tests and models" "$timing or $models" --test-threads "$((2 + $(nproc)))"
+    phase "unit tests" "not $black_box and not $timing_and_models"
+    phase "black-box tests" "$black_box and not $timing_and_models" --test-threads "$((4 * $(nproc)))"
+    ONLY_TIMING_TESTS_HAVE_PRIORITY=1 phase "timing tests and models" "$timing_and_models" --test-threads "$((2 + $(nproc)))"
     report
     ;;
 changed)
