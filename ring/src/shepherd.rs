@@ -2,8 +2,9 @@
 //!
 //! Gossip reports the live nodes. If a group's leader does not answer any more, the group's voters ask for votes
 //! in turn; the group's number determines the first one. A wrong report costs an election, but never breaks a
-//! decision. After an election in vain, a voter waits for a random time before the next one: if voters asked in
-//! step, one whose log is too short to win could disturb every election of the others for ever.
+//! decision. After an election in vain, a voter waits for a random time before the next one, so that voters do not
+//! ask in step. A voter that has seen a longer log waits longer: each of its elections would raise the term and make the
+//! next election of the other voter fail too.
 //!
 //! Pure: times count from some start, and random numbers are passed in. Nodes
 //! (`cluster/src/metadata/shepherd.rs`) and the simulator (`replication/tests/sim/node/raft.rs`) carry out what
@@ -20,6 +21,8 @@ const HAND_OVER: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(2000);
 /// Longest such pause.
 const PAUSE_MAX: Duration = Duration::from_millis(6000);
+/// Pause of a voter that has seen a longer log. The other voter needs two elections: one to learn the term, and one to win.
+const PAUSE_WITH_SHORT_LOG: Duration = PAUSE_MAX.saturating_mul(2).saturating_add(TURN).saturating_add(TURN);
 
 /// A group as one of its nodes sees it.
 #[derive(Clone, Copy, Debug)]
@@ -110,6 +113,13 @@ impl Shepherd {
         if leaderless.should_ask(now, place, draw) { Care::AskForVotes } else { Care::Nothing }
     }
 
+    /// Records that another voter answered a vote request of this node with a longer log.
+    pub fn saw_longer_log(&mut self, now: Duration, group: u32) {
+        if let Some(leaderless) = self.leaderless.get_mut(&group) {
+            leaderless.rests_until = now + PAUSE_WITH_SHORT_LOG;
+        }
+    }
+
     /// A leader that should have handed over may have left the group without knowing that it led.
     fn is_in_time<V>(&mut self, now: Duration, sight: &Sight<'_, V>) -> bool {
         if !sight.hands_over {
@@ -169,6 +179,41 @@ mod tests {
         let pauses = asked[0].windows(2).map(|pair| look_every * (pair[1] - pair[0]));
         let limits = PAUSE_MIN..=PAUSE_MAX + look_every;
         assert!(pauses.clone().all(|pause| limits.contains(&pause)), "{:?}", pauses.collect::<Vec<_>>());
+    }
+
+    /// Voter 1 can win only with a term above that of voter 2, whose log is shorter.
+    #[test]
+    fn a_voter_with_a_short_log_does_not_prolong_the_election() {
+        let look_every = Duration::from_millis(500);
+        let (voters, nobody) = (BTreeSet::from([1, 2]), BTreeSet::new());
+        let mut draw = 1_u16;
+        for group in 0..200 {
+            let sight = Sight {
+                group,
+                voters: &voters,
+                leader: None,
+                leads: false,
+                lagging: &nobody,
+                hands_over: false,
+            };
+            let (mut long, mut short) = (Shepherd::default(), Shepherd::default());
+            let (mut long_term, mut short_term) = (1, 5);
+            let is_elected = (0..=28).map(|tick| look_every * tick).any(|now| {
+                let mut asks = |shepherd: &mut Shepherd, me| {
+                    draw = draw.wrapping_mul(25_173).wrapping_add(13_849);
+                    shepherd.look_at(now, me, &sight, |_| true, || draw) == Care::AskForVotes
+                };
+                if asks(&mut short, 2) {
+                    short_term += 1;
+                    short.saw_longer_log(now, group);
+                }
+                if asks(&mut long, 1) {
+                    long_term = short_term.max(long_term + 1);
+                }
+                long_term > short_term
+            });
+            assert!(is_elected, "group {group} has no leader after 14 seconds");
+        }
     }
 
     #[test]

@@ -180,6 +180,9 @@ impl Shepherd {
         };
         let (now, me) = (self.started.elapsed(), self.authority.voter);
         let mut rules = std::mem::take(&mut self.rules);
+        if self.authority.groups.control().take_longer_log(id) {
+            rules.saw_longer_log(now, id.0);
+        }
         let care = rules.look_at(now, me, &sight, |voter| self.answers(voter), draw);
         self.rules = rules;
         match care {

@@ -1,5 +1,6 @@
 //! Calls between nodes about metadata: Raft messages, proposals, and the distribution of records.
 
+use std::collections::HashSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, EmptyNode, OptionalSend, Snapshot, Vote};
+use parking_lot::Mutex;
 use saturn_model::ShardId;
 use saturn_proto::peer;
 use saturn_proto::peer::propose_reply::Outcome;
@@ -44,6 +46,8 @@ pub(crate) struct Control {
     view: watch::Receiver<View>,
     connections: Arc<Connections>,
     spoken: Spoken,
+    /// The groups in which a voter answered this node's vote request with a longer log.
+    longer_logs: Arc<Mutex<HashSet<GroupId>>>,
 }
 
 impl Control {
@@ -53,7 +57,12 @@ impl Control {
         connections: Arc<Connections>,
         spoken: Spoken,
     ) -> Self {
-        Self { cluster, view, connections, spoken }
+        Self { cluster, view, connections, spoken, longer_logs: Arc::default() }
+    }
+
+    /// Whether a vote request in this group has met a longer log since the last call.
+    pub(crate) fn take_longer_log(&self, group: GroupId) -> bool {
+        self.longer_logs.lock().remove(&group)
     }
 
     /// The level of metadata that all members speak.
@@ -260,7 +269,11 @@ impl RaftNetwork<Types> for VoterClient {
     ) -> Result<VoteResponse<Voter>, RPCError<Voter, EmptyNode, RaftError<Voter>>> {
         let to = (self.group, self.target);
         let reply = self.control.raft(to, peer::RaftKind::Vote, &rpc, option.hard_ttl()).await;
-        reply.map_err(CallError::into_rpc)
+        let reply: VoteResponse<Voter> = reply.map_err(CallError::into_rpc)?;
+        if reply.last_log_id > rpc.last_log_id {
+            self.control.longer_logs.lock().insert(self.group);
+        }
+        Ok(reply)
     }
 
     async fn full_snapshot(
