@@ -50,7 +50,7 @@ report() {
 case ${1:-} in
 all)
     ui_tests
-    phase "unit tests" "not $black_box and not $timing_and_models"
+    phase "unit tests" "not $black_box and not $timing_and_models" --test-threads "$((2 * $(nproc)))"
     phase "black-box tests" "$black_box and not $timing_and_models" --test-threads "$((4 * $(nproc)))"
     ONLY_TIMING_TESTS_HAVE_PRIORITY=1 phase "timing tests and models" "$timing_and_models" --test-threads "$((2 + $(nproc)))"
     report

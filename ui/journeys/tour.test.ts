@@ -25,6 +25,9 @@ test(
 
     await page.getByRole('link', { name: 'See who is told' }).click();
     const line = page.getByRole('row', { name: /firing.*CheckoutsFail/ });
+    await line.waitFor();
+    // The explanation runs two queries for each evaluation in the time range.
+    await open('alerts?from=now-5m');
     // The explanation arrives even if it takes until the list behind it has been renewed.
     let explanations = 0;
     await page.route(/alerts\/why/, async (route) => {

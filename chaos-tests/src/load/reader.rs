@@ -10,9 +10,6 @@ use tokio::task::JoinHandle;
 use crate::load::history::{WRITER_METRIC, longest_gap};
 use crate::{Endpoint, now_ms};
 
-/// The pause between two questions.
-const PAUSE: Duration = Duration::from_millis(100);
-
 /// A task that asks for the number of all samples again and again, and remembers the first complete answer that lacks
 /// some of those that were acked before the question.
 #[derive(Debug)]
@@ -25,8 +22,20 @@ pub struct Reader {
 }
 
 impl Reader {
+    /// The usual pause between two queries.
+    const PAUSE: Duration = Duration::from_millis(100);
+
     /// Starts to ask the targets in turn. `acked`: how many samples were acked so far.
     pub fn start(targets: Vec<Endpoint>, acked: impl Fn() -> usize + Send + 'static) -> Self {
+        Self::with_pause(targets, acked, Self::PAUSE)
+    }
+
+    /// The same with another pause between two queries.
+    pub fn with_pause(
+        targets: Vec<Endpoint>,
+        acked: impl Fn() -> usize + Send + 'static,
+        pause: Duration,
+    ) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let complete = Arc::new(AtomicUsize::new(0));
         let answered: Arc<Mutex<Vec<i64>>> = Arc::default();
@@ -50,7 +59,7 @@ impl Reader {
                     ensure!(found >= before as f64, "{} has {found} of {before} acked samples", target.url());
                     counted.fetch_add(1, Ordering::AcqRel);
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(pause).await;
             }
             Ok(())
         });

@@ -166,7 +166,8 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Starts the cluster; its disks are made in `folder`. Each writer waits for `write_pause` between two requests.
+    /// Starts the cluster; its disks are made in `folder`. Each writer waits for `write_pause` between two requests, and
+    /// each reader five times as long.
     pub async fn start(network: PrivateNetwork, folder: &Path, write_pause: Duration) -> Result<Self> {
         let disks: Vec<PowerCutDisk> = (0..NODES)
             .map(|index| PowerCutDisk::create(folder, &format!("disk-{index}")))
@@ -193,7 +194,13 @@ impl Stage {
         let witness = (victim + 1) % NODES;
         let writers: Vec<Writer> = (0..=NODES).map(|index| self.start_writer(index)).collect();
         let readers: Vec<Reader> = (0..NODES)
-            .map(|index| Reader::start(vec![self.cluster.endpoint(index, TENANT)], writers[index].counter()))
+            .map(|index| {
+                Reader::with_pause(
+                    vec![self.cluster.endpoint(index, TENANT)],
+                    writers[index].counter(),
+                    5 * self.write_pause,
+                )
+            })
             .collect();
         tokio::time::sleep(BEFORE).await;
         let began = now_ms();

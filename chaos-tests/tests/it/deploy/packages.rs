@@ -71,11 +71,11 @@ pub(super) fn make() -> Result<PathBuf> {
         return Ok(packages);
     }
     let built = SaturnBinaries::locate();
-    // To pack their debug information as well would take half a minute.
+    // To pack their debug information and symbols as well would take much longer.
     for (program, name) in
         [(built.agent(), "saturn-agent"), (built.saturn, "saturn"), (built.saturnctl, "saturnctl")]
     {
-        run(Command::new("strip").arg("--strip-debug").arg("-o").arg(binaries.join(name)).arg(program))?;
+        run(Command::new("strip").arg("--strip-all").arg("-o").arg(binaries.join(name)).arg(program))?;
     }
     let test = std::env::current_exe()?;
     let xtask = test.ancestors().nth(2).context("tests are in `deps/` below the binaries")?.join("xtask");

@@ -374,7 +374,7 @@ async fn write(key: String, pods: Arc<Mutex<Vec<Ipv4Addr>>>, stop: Arc<AtomicBoo
                 break;
             }
         }
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        tokio::time::sleep(Duration::from_millis(25)).await;
     }
 }
 
