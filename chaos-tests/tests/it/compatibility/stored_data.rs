@@ -67,7 +67,7 @@ async fn compare(cluster: &Cluster, recorded: &[&Recorded]) -> Result<()> {
 }
 
 /// Keys, ingest settings and rules are not only listed but in force.
-async fn check_in_force(cluster: &Cluster, contents: &Contents) -> Result<()> {
+async fn check_in_force(cluster: &Cluster, folder: &Path, contents: &Contents) -> Result<()> {
     let (shop, start_ms) = (cluster.endpoint(1, TENANT), now_ms());
     for (key, status) in [(&contents.key, 200), (&contents.revoked_key, 401)] {
         let reply = shop.send(shop.request("GET", "/api/v1/labels")?.bearer_auth(key)).await?;
@@ -79,9 +79,12 @@ async fn check_in_force(cluster: &Cluster, contents: &Contents) -> Result<()> {
         shop.query("count({__name__=~'.*new'})", start_ms).await?.single()? == "1",
         "the relabel rule is gone"
     );
+    // The rules first evaluate the last hour, 3,600 times. Any sample that is newer than the fixture comes from this version.
+    let age = std::fs::metadata(folder.join(CONTENTS))?.modified()?.elapsed()?;
+    let newer =
+        format!("count(present_over_time(ALERTS{{alertstate='firing'}}[{}s]))", age.as_secs().min(86_400));
     eventually("the rules are evaluated", LIMIT, async || {
-        let recent = format!("count(timestamp(ALERTS{{alertstate='firing'}}) > {})", start_ms / 1000);
-        Ok((shop.query(&recent, now_ms()).await?.single()? == "1").then_some(()))
+        Ok((shop.query(&newer, now_ms()).await?.single()? == "1").then_some(()))
     })
     .await
 }
@@ -98,7 +101,7 @@ async fn open_data_directories(folder: &Path, contents: &Contents) -> Result<()>
     cluster.kill9_all()?;
     cluster.restart_all().await?;
     compare(&cluster, &recorded).await.context("after this version rewrote it")?;
-    check_in_force(&cluster, contents).await?;
+    check_in_force(&cluster, folder, contents).await?;
     cluster.finish().await
 }
 
@@ -110,7 +113,7 @@ async fn restore_archive(folder: &Path, contents: &Contents) -> Result<()> {
     ensure!(verified.contains("everything is intact"), "{verified}");
     cluster.saturnctl(0, &["archive", "restore", "--yes"])?;
     compare(&cluster, &contents.recorded.iter().filter(|one| one.is_archived).collect::<Vec<_>>()).await?;
-    check_in_force(&cluster, contents).await?;
+    check_in_force(&cluster, folder, contents).await?;
     cluster.finish().await
 }
 
