@@ -55,7 +55,7 @@ extern crate self as saturn_storage;
 
 pub use check::offline::{LogRecord, Offline, OfflineStats, SegmentInfo, SeriesInfo};
 pub use check::{CheckReport, Damage};
-pub use engine::archive::{Archive, ArchivedDay, Rows};
+pub use engine::archive::{Archive, ArchivedDay, ArchivedPages, Rows};
 pub use engine::clock::StorageClock;
 pub use engine::durability::Durability;
 pub use engine::options::{EngineOptions, EngineStats, PerTenant, ReadLimits};

@@ -4,11 +4,10 @@
 //! hours add up to the whole.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use saturn_archive::TableWriter;
-use saturn_model::{SeriesColumns, ShardId, TenantId, is_stale_nan};
-use saturn_storage::{Engine, Rows, StorageError};
+use saturn_model::{SeriesColumns, ShardId, TenantId, TimestampMs, is_stale_nan};
+use saturn_storage::{ArchivedPages, Engine, StorageError};
 
 use super::stored::{DAY_MS, Span};
 
@@ -65,18 +64,23 @@ fn hours(columns: &SeriesColumns, start: i64) -> Vec<Hour> {
     hours
 }
 
-/// The tables of a day, one for each of the tenants that has samples. `before`: the archive's pages of it. Blocks.
+/// The tables of a day, one for each of the tenants that has samples. Blocks.
+///
+/// The first hour needs the sample before midnight, and the last hour includes the sample at the next midnight. Any of these three days
+/// may already be downsampled; `read_archive` returns the archive's pages of such days.
 pub(super) fn tables(
     engine: &Engine,
     (shard, day): (ShardId, Span),
-    before: Option<&Arc<Rows>>,
     tenants: &BTreeSet<TenantId>,
-) -> Result<BTreeMap<TenantId, Vec<u8>>, StorageError> {
+    read_archive: impl FnOnce(BTreeSet<TimestampMs>) -> anyhow::Result<ArchivedPages>,
+) -> anyhow::Result<BTreeMap<TenantId, Vec<u8>>> {
     let invalid = |error: saturn_archive::ArchiveError| StorageError::Invalid { reason: error.to_string() };
     let mut tables: BTreeMap<TenantId, TableWriter<Vec<u8>>> = BTreeMap::new();
     let start = day.start.0;
     let range = start - BEFORE_MS..=start + DAY_MS;
-    engine.snapshot(shard).each_series(range, (day.start, before), |tenant, columns| {
+    let snapshot = engine.snapshot(shard);
+    let archived = read_archive(snapshot.downsampled_days(&range))?;
+    snapshot.each_series(range, &archived, |tenant, columns| {
         if !tenants.contains(tenant) {
             return Ok(());
         }

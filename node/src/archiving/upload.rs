@@ -8,9 +8,9 @@ use anyhow::{Context as _, bail};
 use saturn_archive::{ArchiveError, Bucket};
 use saturn_cluster::steps::reach;
 use saturn_cluster::{Lead, Row};
-use saturn_model::{ShardId, TenantId};
+use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject, ClusterId, OPEN_TABLE, TenantSetting};
-use saturn_storage::{ArchivedRow, Engine, Rows, StorageError};
+use saturn_storage::{ArchivedPages, ArchivedRow, Engine, StorageError};
 use sha2::{Digest as _, Sha256};
 
 use super::objects;
@@ -176,7 +176,7 @@ impl<'a> Shard<'a> {
         };
         let name = new_name(shard, &key, (self.cluster, self.lead.term()));
         let from = (engine, &self.serving.cluster);
-        let uploaded = objects::upload(self.bucket(), from, (shard, span, name), before.clone()).await?;
+        let uploaded = objects::upload(self.bucket(), from, (shard, span, name), before).await?;
         let Some(object) = uploaded else {
             tracing::debug!(%shard, key, "the replicas differ, or one does not answer; archiving these samples later");
             return Ok(());
@@ -185,7 +185,7 @@ impl<'a> Shard<'a> {
         self.archiving.metrics.uploaded(&object);
         // Nobody looks at a day again once it is named, so its tables come first.
         if span.is_day() {
-            self.publish(span, before).await?;
+            self.publish(span).await?;
         }
         self.name(&key, object).await?;
         reach("archive: named");
@@ -203,13 +203,24 @@ impl<'a> Shard<'a> {
     }
 
     /// Writes the open tables of a day.
-    async fn publish(&self, day: Span, before: Option<Arc<Rows>>) -> anyhow::Result<()> {
+    async fn publish(&self, day: Span) -> anyhow::Result<()> {
         let (shard, tenants, engine) = (self.lead.shard, self.with_tables()?, self.serving.engine.clone());
         if tenants.is_empty() {
             return Ok(());
         }
-        let wanting = tenants.clone();
-        let tables = move || open_table::tables(&engine, (shard, day), before.as_ref(), &wanting);
+        let (wanting, shelf, objects) =
+            (tenants.clone(), Arc::clone(&self.archiving.shelf), self.index.objects.clone());
+        let read_archive = move |days: BTreeSet<TimestampMs>| {
+            let mut archived = ArchivedPages::new();
+            for day in days {
+                // A day that was downsampled before there was an archive has no object.
+                let Some(object) = objects.get(&Span::day(day.0).key()) else { continue };
+                let pages = shelf.rows_of(object, |all| of_kind(all, ArchivedRow::Page));
+                archived.insert(day, Arc::new(shelf.runtime().block_on(pages)?));
+            }
+            Ok(archived)
+        };
+        let tables = move || open_table::tables(&engine, (shard, day), &wanting, read_archive);
         let tables =
             tokio::task::spawn_blocking(tables).await.context("cannot make tables for the archive")??;
         if self.index.objects.contains_key(&day.key()) {

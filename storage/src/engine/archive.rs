@@ -1,6 +1,8 @@
 //! What an engine asks of an archive: for days whose samples are gone here, or are about to go. `exchange/archived.rs` has the rows,
 //! `exchange/released.rs` compares them.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use saturn_model::{ShardId, TimestampMs};
@@ -52,6 +54,9 @@ pub(crate) struct Compared {
 
 /// Rows of an archived object, by their keys.
 pub type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// The pages of archived days, by the first millisecond of each day.
+pub type ArchivedPages = BTreeMap<TimestampMs, Arc<Rows>>;
 
 /// A day of which some series are read.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,14 +10,14 @@
 //!
 //! Equal samples give equal rows `n` and `p`, on all replicas. Which segments they came from does not matter.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
 use saturn_model::{Fingerprint, Labels, SeriesColumns, ShardId, TenantId, TimestampMs};
 
-use crate::engine::archive::{PAGE, Rows};
+use crate::engine::archive::{ArchivedPages, PAGE, Rows};
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::digest::{self, series_hash};
@@ -104,7 +104,8 @@ impl ShardSnapshot<'_> {
             span == Span::Day && segment.span == Span::Day && KeptSegment::are_there(&self.kept, segment)
         };
         let export = self.of_windows(Vec::new());
-        let mut open = export.open_span(window, start.0..=end.0 - 1, is_day, before.as_ref())?;
+        let before = before.into_iter().map(|pages| (start, pages)).collect();
+        let mut open = export.open_span(window, start.0..=end.0 - 1, is_day, &before)?;
         let gone = self.segments.iter().filter(|day| day.is_thinned && day.key.window == window);
         let gone = gone.fold(RoaringBitmap::new(), |all, day| all | &day.ordinals);
         let gone: HashSet<SeriesKey> = open.keys_of(&gone);
@@ -157,20 +158,29 @@ impl ShardSnapshot<'_> {
         Ok(archived)
     }
 
-    /// Gives each series that has samples in `range` (milliseconds) to `each`. Samples that are gone here come from `before`, the pages that
-    /// the archive has of the day that begins at `day`.
+    /// The days in `range` (milliseconds) whose raw samples, or some of them, are no longer stored on this node.
+    pub fn downsampled_days(&self, range: &RangeInclusive<i64>) -> BTreeSet<TimestampMs> {
+        let days =
+            self.segments.iter().filter(|day| day.is_thinned && day.touches(*range.start(), *range.end()));
+        days.map(|day| TimestampMs(day.key.window.start())).collect()
+    }
+
+    /// Gives each series that has samples in `range` (milliseconds) to `each`. The samples of [`Self::downsampled_days`] are read from
+    /// `archived`.
     ///
     /// # Errors
-    /// `Invalid` if no day begins there; `Corrupt` if stored data is damaged; those of `each`.
+    /// `Invalid` if the range begins at a time that cannot be stored; `Corrupt` if stored data is damaged; those of `each`.
     pub fn each_series(
         &self,
         range: RangeInclusive<i64>,
-        (day, before): (TimestampMs, Option<&Arc<Rows>>),
+        archived: &ArchivedPages,
         mut each: impl FnMut(&TenantId, &SeriesColumns) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let (first, _) = span_of(day, TimestampMs(day.0.saturating_add(Span::Day.ms())))?;
+        let first = Window::of(*range.start()).ok_or_else(|| StorageError::Invalid {
+            reason: format!("{} ms is out of range", range.start()),
+        })?;
         let export = self.of_windows(Vec::new());
-        let mut open = export.open_span(first, range, |_| false, before)?;
+        let mut open = export.open_span(first, range, |_| false, archived)?;
         while let Some((_, series)) = export.read(&mut open)? {
             each(&series.tenant, &series.columns)?;
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use saturn_model::{Fingerprint, ShardId, TimestampMs};
 
-use crate::engine::archive::Compared;
+use crate::engine::archive::{ArchivedPages, Compared};
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::archived::read_names;
@@ -79,8 +79,12 @@ fn differ(
     }
     let export = snapshot.of_windows(Vec::new());
     // Of thinned days, the series without samples.
-    let mut open =
-        export.open_span(day, day.start()..=day.start() + Span::Day.ms() - 1, |day| day.is_thinned, None)?;
+    let mut open = export.open_span(
+        day,
+        day.start()..=day.start() + Span::Day.ms() - 1,
+        |day| day.is_thinned,
+        &ArchivedPages::new(),
+    )?;
     while let Some((key, series)) = export.read(&mut open)? {
         let (fingerprint, columns) = (key.fingerprint(), &series.columns);
         let known = archived.remove(&fingerprint);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use roaring::RoaringBitmap;
 use saturn_model::{Labels, SeriesColumns, ShardId, TenantId, TimestampMs};
 
-use crate::engine::archive::Rows;
+use crate::engine::archive::ArchivedPages;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::kept_chunks::{KeptChunk, ThinnedDay};
@@ -307,17 +307,17 @@ impl<'a> Export<'_, 'a> {
 
     fn open(&self, start: TimestampMs) -> Result<OpenWindow<'a>, StorageError> {
         let window = Window::of(start.0).expect("a snapshot has only windows that exist");
-        self.open_span(window, range_of(window), |day| day.is_thinned, None)
+        self.open_span(window, range_of(window), |day| day.is_thinned, &ArchivedPages::new())
     }
 
-    /// `with_kept`: of which segments that begin with `window` kept samples are given out. `archived`: pages with the samples of those
-    /// that are thinned; without them, these are left out.
+    /// `with_kept`: of which segments that begin with `window` kept samples are given out. `archived`: the archive's pages of
+    /// downsampled days. The raw samples of any other downsampled day are left out.
     pub(super) fn open_span(
         &self,
         window: Window,
         range: RangeInclusive<i64>,
         with_kept: impl Fn(&Segment) -> bool,
-        archived: Option<&Arc<Rows>>,
+        archived: &ArchivedPages,
     ) -> Result<OpenWindow<'a>, StorageError> {
         let snapshot = self.snapshot;
         let mut sources = Vec::new();
@@ -329,12 +329,10 @@ impl<'a> Export<'_, 'a> {
         let thinned = days.into_iter().map(|day| ThinnedDay::new(snapshot.store, day, lists)).collect();
         for segment in snapshot.segments.iter().filter(|s| s.touches(*range.start(), *range.end())) {
             let rocks = &snapshot.store.rocks;
-            let reader = match archived {
+            let reader = match archived.get(&TimestampMs(segment.key.window.start())) {
                 _ if !segment.is_thinned => rocks.segment_reader(segment, Blocks::ReadOnce),
-                Some(pages) if segment.key.window == window => {
-                    rocks.archived_reader(segment, Arc::clone(pages))
-                }
-                _ => continue,
+                Some(pages) => rocks.archived_reader(segment, Arc::clone(pages)),
+                None => continue,
             };
             ordinals |= &segment.ordinals;
             sources.push((Arc::clone(segment), Mask::new(&snapshot.tombstones, segment), reader));
@@ -413,7 +411,9 @@ impl<'a> Export<'_, 'a> {
             let mut columns = SeriesColumns::default();
             for (segment, mask, reader) in &mut window.sources {
                 let own = ordinals.iter().find(|(_, ordinal)| segment.ordinals.contains(*ordinal));
-                if let Some((key, ordinal)) = own {
+                if let Some((key, ordinal)) = own
+                    && !reader.is_not_archived(key)?
+                {
                     reader.read(key, *ordinal, &range, mask, &mut columns)?;
                 }
             }

@@ -377,23 +377,29 @@ fn samples_do_not_wait_for_an_archive_that_would_not_keep_them() {
 }
 
 #[test]
-fn tables_of_a_thinned_day_get_its_samples_from_the_archive() {
+fn a_range_reads_each_of_its_downsampled_days_from_the_archive() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (engine, shelf) = with_archive(dir.path(), Shelf::default());
     [0, DAY].into_iter().for_each(|day| shelf.put(&engine, day));
     engine.maintain(TimestampMs(40 * DAY)).expect("expired");
-    let pages =
-        Arc::new(shelf.days.lock()[&TimestampMs(DAY)].2.iter().filter(|row| is_page(row)).cloned().collect());
-    let mut samples = 0;
-    let count = |_: &TenantId, series: &SeriesColumns| {
-        samples += series.len();
-        Ok(())
+    assert_eq!(thinned_days(&engine), [true, true]);
+    let samples_in = |range| {
+        let snapshot = engine.snapshot(SHARD);
+        let pages =
+            |day| Arc::new(shelf.days.lock()[&day].2.iter().filter(|row| is_page(row)).cloned().collect());
+        let archived = snapshot.downsampled_days(&range).into_iter().map(|day| (day, pages(day))).collect();
+        let mut samples = 0;
+        let count = |_: &TenantId, series: &SeriesColumns| {
+            samples += series.len();
+            Ok(())
+        };
+        snapshot.each_series(range, &archived, count).expect("read");
+        samples
     };
-    engine
-        .snapshot(SHARD)
-        .each_series(DAY - HOUR..=2 * DAY, (TimestampMs(DAY), Some(&pages)), count)
-        .expect("read");
-    assert_eq!((thinned_days(&engine), samples), ([true, true], 7 * 1440));
+    assert_eq!(samples_in(DAY - HOUR..=2 * DAY), 7 * (60 + 1440), "with the last hour of the day before");
+    assert_eq!(samples_in(0..=DAY), 7 * (1440 + 1), "with the sample at the next midnight");
+    shelf.days.lock().entry(TimestampMs(DAY)).and_modify(|(.., rows)| rows.clear());
+    assert_eq!(samples_in(0..=DAY), 7 * 1440, "the series of the next day were never archived");
 }
 
 #[test]
