@@ -2,9 +2,27 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { visit } from './visitor';
+import { ACTION_TIMEOUT_MS, visit } from './visitor';
 
 const FOLDER = process.env.GRAFANA_DASHBOARDS ?? '';
+
+/** Scrolls to a panel, and reads it once it has loaded. It runs in the page, because each call from outside is costly. */
+async function whenLoaded(
+  panel: HTMLElement,
+  timeoutMs: number,
+): Promise<{ label: string; alerts: string[]; text: string }> {
+  const label = panel.ariaLabel ?? '';
+  const deadline = Date.now() + timeoutMs;
+  for (;;) {
+    panel.scrollIntoView({ block: 'center' });
+    const body = panel.querySelector<HTMLElement>('.body');
+    if (body && body.innerText !== '…') break;
+    if (Date.now() > deadline) throw new Error(`the panel ${label} did not load`);
+    await new Promise((resolve) => setTimeout(resolve, 100));
+  }
+  const alerts = [...panel.querySelectorAll<HTMLElement>('[role=alert]')].map((alert) => alert.innerText);
+  return { label, alerts, text: panel.innerText };
+}
 
 test(
   'dashboards of Grafana are imported, and each panel is drawn or named',
@@ -31,18 +49,14 @@ test(
       await page.locator('.grid section').first().waitFor();
       // Rows that are closed at first are opened, too.
       const closed = page.locator('.grid button[aria-expanded=false].heading');
-      while (await closed.count()) await closed.first().click();
+      await closed.evaluateAll((buttons: HTMLElement[]) => buttons.forEach((button) => button.click()));
+      expect(await closed.count()).toBe(0);
       const panels = page.locator('.grid section.panel');
       const count = await panels.count();
       for (let index = 0; index < count; index += 1) {
-        const panel = panels.nth(index);
-        await panel.scrollIntoViewIfNeeded();
-        await expect.poll(() => panel.locator('.body').innerText(), { timeout: 20_000 }).not.toBe('…');
-        expect(
-          await panel.getByRole('alert').allInnerTexts(),
-          `${title}: ${await panel.getAttribute('aria-label')}`,
-        ).toEqual([]);
-        expect(await panel.innerText()).not.toContain('Saturn has no panel');
+        const { label, alerts, text } = await panels.nth(index).evaluate(whenLoaded, ACTION_TIMEOUT_MS);
+        expect(alerts, `${title}: ${label}`).toEqual([]);
+        expect(text).not.toContain('Saturn has no panel');
       }
       const drawn = await page.locator('.grid .uplot').count();
       console.log(`${title}: ${count} panels, ${drawn} graphs`);

@@ -23,6 +23,8 @@ const QUIET = [
 ];
 /** Without a graphics card, the browser would emulate one, which takes most of its CPU time. */
 const NO_GPU = '--disable-gpu';
+/** In `make test`, the browser may get only a sixth of a core. Journeys that measure a time assert their own limits. */
+export const ACTION_TIMEOUT_MS = 60_000;
 
 let browser: Browser | undefined;
 afterAll(() => browser?.close());
@@ -59,6 +61,7 @@ export async function visit(
   browser ??= await chromium.launch({ executablePath: program, args: [...QUIET, NO_GPU] });
   const viewport = { width: options.width ?? 1280, height: options.height ?? 860 };
   const context = await browser.newContext({ viewport, colorScheme: 'light' });
+  context.setDefaultTimeout(ACTION_TIMEOUT_MS);
   const page = await context.newPage();
   const mishaps: string[] = [];
   page.on(
