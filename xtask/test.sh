@@ -15,6 +15,8 @@ failed=()
 
 # The peers and tools written in Go live briefly, so they may trade memory for CPU time.
 export GOGC=400
+# The same for glibc's allocator, which would map and unmap each large buffer.
+export GLIBC_TUNABLES=glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=268435456
 
 # usage: phase NAME FILTER [FLAG...]
 phase() {
