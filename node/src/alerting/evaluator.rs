@@ -19,8 +19,8 @@ use saturn_model::{TenantId, TimestampMs};
 use saturn_promql::{VectorSample, format_value};
 use saturn_query_frontend::QueryTime;
 use saturn_ruler::rules::{
-    AlertChange, AlertState, Changes, Evaluation, Group, GroupState, Health, PostedAlert, Schedule, Sending,
-    Step, Timing, alerts_to_send,
+    AlertChange, AlertState, CATCH_UP_MS_MAX, Changes, Evaluation, Group, GroupState, Health, PostedAlert,
+    Schedule, Sending, Step, Timing, alerts_to_send,
 };
 
 use super::ledger::Ledger;
@@ -108,11 +108,17 @@ impl Evaluator {
         }
     }
 
+    /// The time after which a group without a stored slot is due. Its first owner may have died before the first evaluation, so this is
+    /// when the group was saved. An older group without state was restored from an archive, and starts now.
+    fn first_due(&self) -> TimestampMs {
+        let (saved, now) = (self.stored.document.at, self.ledger.alerting.time());
+        if (0..CATCH_UP_MS_MAX).contains(&(now.0 - saved.0)) { saved } else { now }
+    }
+
     /// Evaluates for ever: each slot in its order, also those that were missed.
     pub(super) async fn run(self: Arc<Self>) {
         let alerting = &self.ledger.alerting;
-        let first = || self.schedule.at_or_before(alerting.time());
-        let mut last = self.state().last_slot.unwrap_or_else(first);
+        let mut last = self.state().last_slot.unwrap_or_else(|| self.schedule.at_or_before(self.first_due()));
         // The owner before this one may have ended after it stored a slot and before it told anybody.
         let mut is_told = false;
         loop {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use saturn_chaos_tests::placement::shard_leaders;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually, now_ms};
 use saturn_model::{Fingerprint, TenantId};
 use saturn_ring::steps::ALERTING_STEPS;
 
@@ -160,6 +160,24 @@ async fn the_next_owner_tells_at_once_what_is_stored() -> Result<()> {
         "people heard of the alert {waited:?} after its owner had died"
     );
     trial.cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_new_group_misses_no_evaluation_if_its_owner_dies_before_the_first() -> Result<()> {
+    const INTERVAL_MS: i64 = 5_000;
+    let mut cluster = Cluster::start(1).await?;
+    cluster.tolerate(Tolerance::Warnings);
+    let endpoint = cluster.endpoint(0, TENANT);
+    set_rules(&endpoint, "ns", "{name: g, interval: 5s, rules: [{record: one, expr: vector(1)}]}").await?;
+    let saved_ms = now_ms();
+    cluster.kill9(0)?;
+    tokio::time::sleep(Duration::from_millis(INTERVAL_MS.unsigned_abs())).await;
+    cluster.restart(0).await?;
+    eventually("the evaluation during the outage is recorded", LIMIT, async || {
+        Ok((!endpoint.query("one", saved_ms + INTERVAL_MS).await?.is_empty()).then_some(()))
+    })
+    .await?;
+    cluster.finish().await
 }
 
 #[tokio::test]
