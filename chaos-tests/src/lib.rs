@@ -47,7 +47,7 @@ pub use measure::tables::write_table;
 pub use measure::{abuse, excess, scenarios};
 pub use servers::agent::Agent;
 pub use servers::binaries::SaturnBinaries;
-pub use servers::cluster::{Cluster, ClusterOptions, Node, short_intervals};
+pub use servers::cluster::{Cluster, ClusterOptions, NO_USAGE_SAMPLES, Node, short_intervals};
 pub use servers::exporter::Exporter;
 pub use servers::logs::Tolerance;
 pub use servers::object_store::ObjectStore;

@@ -103,6 +103,9 @@ fn write_secret(folder: &Path) -> Result<PathBuf> {
     Ok(file)
 }
 
+/// An entry of [`ClusterOptions::intervals`] for tests that count all samples of a node: usage samples are otherwise written at each full minute.
+pub const NO_USAGE_SAMPLES: (&str, Duration) = ("usage", Duration::from_secs(100 * 365 * 86_400));
+
 /// The environment variable with which a test build of the server shortens periods of its background work.
 pub fn short_intervals(intervals: &[(&str, Duration)]) -> Option<(String, String)> {
     let entries: Vec<String> =

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, Reply, Tolerance, eventually, now_ms, placement,
+    Cluster, ClusterOptions, Endpoint, NO_USAGE_SAMPLES, Reply, Tolerance, eventually, now_ms, placement,
 };
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -15,7 +15,8 @@ const CLEAN: &str = "/api/v1/admin/tsdb/clean_tombstones";
 
 async fn cluster(nodes: usize) -> Result<Cluster> {
     let extra_args = vec!["--web.enable-admin-api".to_owned()];
-    Cluster::start_with(ClusterOptions { nodes, extra_args, ..ClusterOptions::default() }).await
+    let intervals = vec![NO_USAGE_SAMPLES];
+    Cluster::start_with(ClusterOptions { nodes, extra_args, intervals, ..ClusterOptions::default() }).await
 }
 
 async fn delete(endpoint: &Endpoint, form: &[(&str, &str)]) -> Result<Reply> {

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, SaturnBinaries, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, NO_USAGE_SAMPLES, SaturnBinaries, now_ms};
 use serde_json::Value;
 
 fn storage(args: &[&str], dir: &Path) -> Result<Output> {
@@ -32,8 +32,10 @@ async fn a_data_directory_is_looked_at_from_outside() -> Result<()> {
     // The samples of one tenant are acknowledged before they are synced; a kill takes none of either.
     let extra_args = ["--web.enable-admin-api", "--storage.durability.tenants=fast=interval"];
     let extra_args = extra_args.map(str::to_owned).to_vec();
+    let intervals = vec![NO_USAGE_SAMPLES];
     let mut cluster =
-        Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
+        Cluster::start_with(ClusterOptions { nodes: 1, extra_args, intervals, ..ClusterOptions::default() })
+            .await?;
     let dir = cluster.nodes()[0].data_dir.clone();
     let now = now_ms();
     for tenant in ["fast", "slow"] {
