@@ -124,7 +124,10 @@ impl Trial {
         let deadline = Instant::now() + LIMIT;
         while Instant::now() < deadline {
             let leader = eventually("the member list has a leader", LIMIT, async || {
-                member_list_leader(&self.cluster, STEADY[0]).await.map(Some)
+                let leader = member_list_leader(&self.cluster, STEADY[0]).await?;
+                // A node that has just left the metadata voters is reported as their leader until they elect another one.
+                ensure!(leader != self.to, "it is still led by the drained node");
+                Ok(Some(leader))
             });
             let leader = leader.await?;
             if leader == self.from {
