@@ -14,6 +14,8 @@ use tempfile::TempDir;
 
 const FIXTURES: &str = "testdata/formats";
 const LIMIT: Duration = Duration::from_secs(60);
+/// The agent starts to send a backlog after a random delay of up to this.
+const BACKLOG_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// Unpacks each fixture into a folder of its own.
 fn fixtures() -> Result<Vec<(PathBuf, TempDir, Contents)>> {
@@ -124,11 +126,11 @@ async fn deliver_spool(folder: &Path, contents: &Contents) -> Result<()> {
     let mut agent = Agent::new(fixture::agent_config(&cluster.url(0)))?;
     std::fs::rename(folder.join("spool"), agent.folder().join("spool"))?;
     // The agent drops files that are older than `spool.max_age`.
-    for file in std::fs::read_dir(agent.folder().join("spool"))? {
+    for file in std::fs::read_dir(agent.folder().join("spool/saturn"))? {
         File::open(file?.path())?.set_modified(SystemTime::now())?;
     }
     agent.restart()?;
-    eventually("the spooled samples arrive", LIMIT, async || {
+    eventually("the spooled samples arrive", BACKLOG_DELAY_MAX + LIMIT, async || {
         let answer =
             cluster.endpoint(0, TENANT).query("sum(sum_over_time(spooled[1h]))", contents.spooled_ms).await?;
         ensure!(answer.single()? == contents.spooled_sum.to_string(), "{answer:?}");
