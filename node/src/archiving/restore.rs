@@ -153,7 +153,7 @@ impl Archiving {
         self.report(|report| report.objects = all.len() as u64);
         for (span, shard, object) in all {
             let samples = if span.is_day() && span.end.0 <= order.samples_from_ms {
-                self.restore_kept(&serving.engine, shard, &object).await
+                self.restore_kept(&serving.engine, (shard, span), &object).await
             } else {
                 self.restore_samples(&serving.engine, (shard, span), &object).await
             };
@@ -228,14 +228,17 @@ impl Archiving {
         Ok(serving.cluster.write_rows(lead, some).await?)
     }
 
-    /// Only what is kept of a day.
+    /// Restores only the downsampled data of a day. If its object has none, queries would not find the day, so the raw samples are restored.
     async fn restore_kept(
         &self,
         engine: &Engine,
-        shard: ShardId,
+        (shard, span): (ShardId, Span),
         object: &ArchivedObject,
     ) -> anyhow::Result<u64> {
         let rows = self.shelf.rows_of(object, |all| of_kind(all, ArchivedRow::Kept)).await?;
+        if rows.is_empty() {
+            return self.restore_samples(engine, (shard, span), object).await;
+        }
         let engine = engine.clone();
         let import = move || {
             let mut importer = engine.importer(shard, engine.deleted_through(shard))?;
