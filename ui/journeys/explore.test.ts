@@ -111,23 +111,6 @@ test('a visitor without a mouse finds a metric and its graph', async () => {
   await leave();
 });
 
-test('50 series with 1,000 points each are drawn in under 50 ms', async () => {
-  const { page, open, leave } = await visit({ width: 2200 });
-  await open('explore?from=now-1000s&q=wide');
-  await page.getByRole('img', { name: 'Graph of 50 series. Their values are in the table below.' }).waitFor();
-  for (let round = 0; round < 8; round += 1) {
-    await page.getByRole('button', { name: 'Refresh', exact: true }).click();
-    await page.waitForTimeout(250);
-  }
-  const times = await page.evaluate(() =>
-    performance.getEntriesByName('draw a graph').map(({ duration }) => duration),
-  );
-  console.log(`drawn in ${times.map((time) => time.toFixed(0)).join(', ')} ms`);
-  times.sort((a, b) => a - b);
-  expect(times[Math.floor(times.length / 2)]).toBeLessThan(50);
-  await leave();
-});
-
 test('the pages work below a path of a proxy', async () => {
   const proxy = createServer((asked, answer) => {
     const path = asked.url?.replace(/^\/metrics-of\/us\//, '/') ?? '/';

@@ -65,7 +65,6 @@ async fn conformance_dashboards_of_grafana_are_drawn() -> Result<()> {
 async fn travel_the_demo(names: &[&str], environment: &[(&str, &str)]) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (mut demo, url) = demo::started(&folder.path().join("data"), &[]).await?;
-    let endpoint = Endpoint::of_tenant(&url, "demo");
     // Dashboards of others want metrics of real hosts.
     let exporter = NodeExporter::start(folder.path()).await?;
     let options = PrometheusOptions {
@@ -74,7 +73,6 @@ async fn travel_the_demo(names: &[&str], environment: &[(&str, &str)]) -> Result
         ..PrometheusOptions::default()
     };
     let prometheus = Prometheus::start(folder.path(), &options).await?;
-    write_many_points(&endpoint).await?;
     for name in names {
         travel(name, &url, environment).await?;
     }
@@ -125,6 +123,14 @@ mod timing {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn newcomers_explore_the_demo() -> Result<()> {
         travel_the_demo(&["explore"], &[]).await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_graph_of_many_points_is_drawn_quickly() -> Result<()> {
+        let cluster = Cluster::start(1).await?;
+        write_many_points(&cluster.endpoint(0, "anonymous")).await?;
+        travel("drawing", &cluster.url(0), &[]).await?;
+        cluster.finish().await
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
