@@ -324,6 +324,8 @@ struct Planned<'a> {
 struct Computed {
     result: QueryResult,
     missing: Vec<String>,
+    /// Whether windows were widened. Such steps depend on later samples, so they are not cached.
+    is_approximate: bool,
     /// When the series were there.
     prepared: tokio::time::Instant,
 }
@@ -333,7 +335,7 @@ impl Computed {
     fn nothing(annotations: Annotations) -> Self {
         let result =
             QueryResult { value: Value::Matrix(Vec::new()), annotations, samples: SampleStats::default() };
-        Self { result, missing: Vec::new(), prepared: tokio::time::Instant::now() }
+        Self { result, missing: Vec::new(), is_approximate: false, prepared: tokio::time::Instant::now() }
     }
 }
 
@@ -482,12 +484,13 @@ impl<S: SeriesSource> Frontend<S> {
             }
             None => (None, None),
         };
-        let Computed { result, missing, prepared } = self.complete(query, known, moment.as_ref()).await?;
+        let Computed { result, missing, is_approximate, prepared } = self.complete(query, known, moment.as_ref()).await?;
         let QueryResult { value, annotations, samples } = result;
         let bytes = bytes_of(&value);
         if let Value::Matrix(series) = &value
             && let Some((question, moment)) = query.question.clone().zip(moment.filter(S::is_known))
             && missing.is_empty()
+            && !is_approximate
         {
             self.answers.remember(question, bytes, moment, || {
                 let (steps, series) = (steps(&query.params), series.clone());
@@ -564,12 +567,12 @@ impl<S: SeriesSource> Frontend<S> {
             }
             params.resolutions.join(&resolutions);
         };
-        let prepared = tokio::time::Instant::now();
+        let (prepared, is_approximate) = (tokio::time::Instant::now(), !params.resolutions.is_empty());
         let evaluation = self.evaluate(query.expr.clone(), params, source).instrument(info_span!("evaluate"));
         let evaluating = tokio::time::timeout_at(deadline, evaluation);
         let result =
             evaluating.await.map_err(|_| QueryError::Timeout { stage: "expression evaluation" })??;
-        Ok(Computed { result, missing, prepared })
+        Ok(Computed { result, missing, is_approximate, prepared })
     }
 
     /// Evaluates, off the async threads if that may take a while, and stops if the caller is gone.

@@ -124,11 +124,19 @@ impl Resolutions {
         joined == *self
     }
 
-    /// The last time up to this one of which everything is known.
+    /// The length of the downsampling period around a time, in milliseconds. `None` if there are raw samples.
+    pub fn period_at(&self, time: i64) -> Option<i64> {
+        self.iter().filter(|resolution| time <= resolution.until_ms).map(|resolution| resolution.period_ms).max()
+    }
+
+    /// The last period boundary up to this time, or the time itself if there are raw samples.
     pub fn floor(&self, time: i64) -> i64 {
-        let periods = self.iter().filter(|resolution| time <= resolution.until_ms);
-        let period = periods.map(|resolution| resolution.period_ms).max();
-        period.map_or(time, |period| time.div_euclid(period).saturating_mul(period))
+        self.period_at(time).map_or(time, |period| time.div_euclid(period).saturating_mul(period))
+    }
+
+    /// The first period boundary from this time on, or the time itself if there are raw samples.
+    pub fn ceil(&self, time: i64) -> i64 {
+        self.period_at(time).map_or(time, |period| time.saturating_add((period - time.rem_euclid(period)) % period))
     }
 }
 
@@ -251,6 +259,7 @@ mod tests {
         resolutions.add(Resolution { until_ms: 90, ..finer });
         let floors = [17, 49, 51, 99, 100, 101].map(|time| resolutions.floor(time));
         assert_eq!(floors, [0, 40, 50, 90, 100, 101]);
+        assert_eq!([17, 40, 49, 51, 100, 101].map(|time| resolutions.ceil(time)), [40, 40, 80, 60, 100, 101]);
         let mut others = resolutions;
         assert!(resolutions.cover(&others) && resolutions.cover(&Resolutions::default()));
         others.add(Resolution { until_ms: 101, ..finer });

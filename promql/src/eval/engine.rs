@@ -79,11 +79,11 @@ fn run(
     Ok(QueryResult { value, annotations, samples })
 }
 
-/// Says that steps look back, because nothing finer is left.
+/// The warning for results that are estimated from downsampled data.
 fn approximate(Resolution { period_ms, until_ms }: Resolution) -> String {
     let (until, minutes) = (format_rfc3339(until_ms), period_ms / 60_000);
     format!(
-        "approximate: until {until}, samples are kept at a resolution of {minutes}m, and steps in between look back at the last one"
+        "approximate: until {until}, samples are kept at a resolution of {minutes}m, and results between period boundaries are estimated"
     )
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod histogram_mean;
 pub(crate) mod instant_functions;
 pub(crate) mod label_functions;
 pub(crate) mod over_time;
+pub(crate) mod prorated;
 pub(crate) mod range_functions;
 pub(crate) mod smoothed;
 pub(crate) mod start_timestamps;

@@ -118,6 +118,10 @@ impl SelectorAggregate {
             _ => return None,
         };
         Computation::of(function)?;
+        // Only the evaluator fits windows to downsampled data.
+        if function.is_some() && !params.resolutions.is_empty() {
+            return None;
+        }
         // Where names go, series of several metrics could become the same.
         if selector.extension.is_some() || drops_names(function) && metric_of(selector).is_none() {
             return None;
@@ -324,6 +328,7 @@ impl Layout {
                 time: plan.grid.time(window.step as usize),
                 start,
                 end,
+                requested: None,
             };
             (window.step, view)
         })

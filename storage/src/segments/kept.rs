@@ -26,6 +26,9 @@ const HOUR: i64 = 60 * MINUTE;
 /// Falls of one period up to which both sides of each are kept.
 const FALLS_MAX: usize = 4;
 
+/// A series may be a counter, whatever its name, if less than one in so many of its samples is a fall.
+const COUNTER_FALLS_SHARE: usize = 8;
+
 /// A window that begins so shortly before a stretch is likely to begin between samples that are kept.
 const SCRAPE_MAX_MS: i64 = MINUTE;
 
@@ -162,8 +165,8 @@ pub(crate) struct Kept {
 }
 
 impl Kept {
-    /// Replaces the content by what is kept of these samples: those of a segment, or of a part of it that begins with a period. Of
-    /// counters, sums are not kept.
+    /// Replaces the content by what is kept of these samples: those of a segment, or of a part of it that begins with a period.
+    /// `is_counter`: whether the metric is named like one, which only ever adds to what is stored.
     pub(crate) fn replace(&mut self, shape: Shape, is_counter: bool, timestamps: &[i64], values: &[f64]) {
         let falls_often = self.choose(shape, timestamps, values);
         self.thinned.values.extend(self.places.iter().map(|place| values[*place]));
@@ -271,7 +274,8 @@ impl Kept {
     fn add_figures(&mut self, is_counter: bool, falls_often: bool, values: &[f64]) {
         let gaps = || self.places.windows(2).filter(|pair| pair[1] - pair[0] > 1);
         let is_constant = |pair: &[usize]| values[pair[0]] == values[pair[1]];
-        let varies = !is_counter && (falls_often || !gaps().all(is_constant));
+        let varies = falls_often || !gaps().all(is_constant);
+        let mostly_rises = || f64::falls(values) * COUNTER_FALLS_SHARE < values.len();
         let mut add = |figure: Figure, of: fn(&[f64]) -> f64| {
             let column = self.thinned.column(figure);
             column.resize(self.places.len().min(1), 0.0);
@@ -292,7 +296,7 @@ impl Kept {
         if falls_often {
             add(Figure::Min, |around| left_out_of(around).iter().copied().fold(f64::NAN, f64::min));
             add(Figure::Max, |around| left_out_of(around).iter().copied().fold(f64::NAN, f64::max));
-            if is_counter {
+            if is_counter || mostly_rises() {
                 add(Figure::Lost, |around| {
                     around.windows(2).filter(|pair| pair[1] < pair[0]).fold(0.0, |lost, pair| lost + pair[0])
                 });

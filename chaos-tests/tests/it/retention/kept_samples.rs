@@ -29,7 +29,7 @@ const DAY: i64 = 24 * HOUR;
 const FROM: i64 = 1_767_225_600_000;
 const DAYS: i64 = 9;
 const SERIES: u64 = 35;
-const SHARD: ShardId = ShardId(3);
+pub(super) const SHARD: ShardId = ShardId(3);
 /// How many queries are compared; `SATURN_TEST_QUERIES` sets another number.
 const QUERIES: u64 = 1000;
 /// By how much sums and rates of values that fall often may differ: the same numbers are added in another order.
@@ -88,7 +88,7 @@ impl Source for Samples<'_> {
     }
 }
 
-fn tenant() -> TenantId {
+pub(super) fn tenant() -> TenantId {
     TenantId::new("demo").expect("valid")
 }
 
@@ -302,7 +302,7 @@ fn query(random: &mut Fate) -> (String, EvalParams) {
 }
 
 /// All values by series and time.
-fn values(value: Value) -> BTreeMap<(Labels, i64), f64> {
+pub(super) fn values(value: Value) -> BTreeMap<(Labels, i64), f64> {
     match value {
         Value::Matrix(series) => series
             .into_iter()
@@ -324,8 +324,8 @@ fn values(value: Value) -> BTreeMap<(Labels, i64), f64> {
     }
 }
 
-/// Evaluates as frontends do: where too little is left, once more with steps that look back. Returns whether that was necessary, too.
-fn evaluate_thinned(engine: &Engine, expr: &Expr, mut params: EvalParams) -> Result<(Value, bool)> {
+/// Evaluates as frontends do: where too little is left, once more with fitted windows. Returns whether that was necessary, too.
+pub(super) fn evaluate_thinned(engine: &Engine, expr: &Expr, mut params: EvalParams) -> Result<(Value, bool)> {
     params.all_since = TimestampMs(i64::MAX);
     loop {
         let source = Samples::new(engine, false);

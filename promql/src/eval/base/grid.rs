@@ -115,8 +115,14 @@ impl Reference {
     }
 
     /// The same if all samples were there.
-    fn wanted_at(self, time: i64) -> i64 {
+    pub(crate) fn wanted_at(self, time: i64) -> i64 {
         self.pinned.unwrap_or(time).saturating_sub(self.offset_ms)
+    }
+
+    /// The whole periods that the window `(start, end]` touches, and the length of the first. `None` if none is downsampled.
+    pub(crate) fn widen(self, start: i64, end: i64) -> Option<((i64, i64), i64)> {
+        let period_ms = self.resolutions.period_at(start.saturating_add(1))?;
+        Some(((start.div_euclid(period_ms).saturating_mul(period_ms), self.resolutions.ceil(end)), period_ms))
     }
 
     /// Whether it knows that nothing finer is left than this.
@@ -153,7 +159,13 @@ pub(crate) fn request_of(
     };
     let (first_ms, last_ms) = (reference.wanted_at(grid.start), reference.wanted_at(grid.last()));
     let step_ms = if grid.count > 1 { grid.step_ms } else { 0 };
-    let start = reference.at(grid.start).saturating_sub(back_ms).saturating_add(1);
+    let mut start = reference.at(grid.start).saturating_sub(back_ms).saturating_add(1);
+    let mut end = last_ms.saturating_add(reach.ahead_ms);
+    let widened = reference.widen(first_ms.saturating_sub(range_ms), last_ms).filter(|_| range_ms > 0);
+    if let Some(((first, last), period_ms)) = widened {
+        start = start.min(first.saturating_sub(period_ms).saturating_add(1));
+        end = end.max(last.saturating_add(period_ms));
+    }
     let is_old = start < params.all_since.0;
     let is_told = last_ms - first_ms + back_ms > FEW_MS || is_old;
     let windows = |figure| {
@@ -168,7 +180,7 @@ pub(crate) fn request_of(
     SelectorRequest {
         matchers: unique_matchers(&selector.matchers),
         start: TimestampMs(start),
-        end: TimestampMs(last_ms.saturating_add(reach.ahead_ms)),
+        end: TimestampMs(end),
         hints: SelectorHints { step_ms, range_ms, windows },
     }
 }

@@ -31,7 +31,7 @@ pub struct EvalParams {
     pub start_timestamps: StartTimestamps,
     /// From here on, the source has all samples. Of earlier ones a few may be left, so it is told what the evaluation looks at.
     pub all_since: TimestampMs,
-    /// Where the source has only a few samples of each period, selectors look at the end of the last one.
+    /// Where the source has only downsampled data. There, instant selectors look at the end of the last period, and windows are widened.
     pub resolutions: Resolutions,
 }
 

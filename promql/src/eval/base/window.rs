@@ -16,6 +16,7 @@ use crate::eval::base::counts::{SampleCounts, StepCounts};
 use crate::eval::base::grid::{Grid, Reach, Reference, positive_duration, request_of, subquery_grid};
 use crate::eval::base::params::{SampleValue, StartTimestamps};
 use crate::eval::engine::{Evaluator, ResetHints};
+use crate::eval::functions::prorated::{self, Fitting, Requested};
 use crate::eval::functions::thinned::{self, LeftOutWindow, Look};
 use crate::eval::select::{advance, sample_cost, sorted_by_labels};
 use crate::functions::FunctionId;
@@ -43,6 +44,8 @@ pub(crate) struct Window<'a> {
     pub(crate) start: i64,
     /// Where the range ends, inclusive.
     pub(crate) end: i64,
+    /// The range as the query has it, if this is a wider one whose result must be prorated.
+    pub(crate) requested: Option<Requested>,
 }
 
 /// The native histograms of a window.
@@ -74,6 +77,7 @@ pub(crate) struct Ranges {
     starts: StartTimestamps,
     /// Whose argument this is, if that counts samples that were left out.
     counted_by: Option<FunctionId>,
+    fitting: Fitting,
     /// Whether the samples were computed and not read.
     is_subquery: bool,
     /// Holds the samples' place in the budget.
@@ -247,6 +251,7 @@ impl Evaluator<'_> {
             extension,
             starts,
             counted_by,
+            fitting: Fitting::of(function, extension),
             is_subquery,
             _charge: charge,
         })
@@ -281,6 +286,7 @@ impl Evaluator<'_> {
             extension,
             starts,
             counted_by,
+            fitting: Fitting::Exact,
             is_subquery,
             _charge: charge,
         })
@@ -417,6 +423,29 @@ impl Ranges {
         Ok(())
     }
 
+    /// The start and the end of a step's window.
+    fn window_at(&self, time: i64, fitting: Fitting) -> ((i64, i64), Option<Requested>) {
+        let end = if fitting == Fitting::Shifted { self.reference.at(time) } else { self.reference.wanted_at(time) };
+        let start = end.saturating_sub(self.range_ms);
+        let widened = matches!(fitting, Fitting::Widened | Fitting::Prorated).then(|| self.reference.widen(start, end));
+        match widened.flatten() {
+            Some((widened, period_ms)) => (widened, (fitting == Fitting::Prorated).then_some(Requested { start, end, period_ms })),
+            None => ((start, end), None),
+        }
+    }
+
+    /// The function's value of a window. `compute` is the function for raw samples.
+    fn value(&self, window: Window<'_>, compute: impl FnOnce() -> Option<SampleValue>) -> Option<SampleValue> {
+        match (self.counted_by, window.requested) {
+            (Some(function), Some(requested)) if window.histograms.is_empty() => {
+                prorated::of_floats(function, window, requested).map(SampleValue::Float)
+            }
+            (Some(function), Some(requested)) => Some(prorated::of_histograms(function, window, requested, compute()?)),
+            (Some(function), None) if !window.left_out.is_empty() => thinned::value(function, window).map(SampleValue::Float),
+            _ => compute(),
+        }
+    }
+
     /// Slides the window along one series, and counts what it sees.
     fn slide<'s>(
         &self,
@@ -432,6 +461,8 @@ impl Ranges {
             StartTimestamps::Ignored => (&[], &[]),
         };
         let falls = falls(&columns.values);
+        let is_raw = columns.left_out.is_empty() && histograms.left_out.is_empty();
+        let fitting = if is_raw { Fitting::Exact } else { self.fitting };
         let (mut floats, mut hists) = (Slider::default(), Slider::default());
         let costs = running_costs(histograms);
         let newly_read = if self.is_subquery { 0 } else { usize::MAX };
@@ -443,12 +474,12 @@ impl Ranges {
                 evaluator.check_cancelled()?;
                 work = 0;
             }
-            let end = self.reference.at(time);
-            let start = end.saturating_sub(self.range_ms);
+            let ((start, end), requested) = self.window_at(time, fitting);
+            let margin = requested.map_or(0, |requested| requested.period_ms);
             let after = start.saturating_sub(self.reach.back_ms);
             let until = end.saturating_add(self.reach.ahead_ms);
             let seen = (floats.past, hists.past);
-            floats.slide(&columns.timestamps, after, until);
+            floats.slide(&columns.timestamps, after.saturating_sub(margin), until.saturating_add(margin));
             hists.slide(&histograms.timestamps, after, until);
             let cost_since = |float: usize, histogram: usize| {
                 let float_cost = floats.past - float.max(floats.first);
@@ -474,6 +505,7 @@ impl Ranges {
                     time,
                     start,
                     end,
+                    requested,
                 };
                 visit(step, window)?;
             }
@@ -574,11 +606,7 @@ fn map_series(
         evaluator.check_cancelled()?;
         column.clear();
         ranges.slide(series, evaluator, (grid, &mut counts), |step, window| {
-            let value = match ranges.counted_by.filter(|_| !window.left_out.is_empty()) {
-                Some(function) => thinned::value(function, window).map(SampleValue::Float),
-                None => compute(&series.name, step, window),
-            };
-            if let Some(value) = value {
+            if let Some(value) = ranges.value(window, || compute(&series.name, step, window)) {
                 column.set(step, value);
             }
             Ok(())
@@ -619,13 +647,8 @@ fn fold_series(
         let mut waiting: [&[f64]; LANES] = [&[]; LANES];
         let mut count = 0;
         ranges.slide(series, evaluator, (grid, &mut counts), |step, window| {
-            let thinned = ranges.counted_by.filter(|_| !window.left_out.is_empty());
-            if thinned.is_some() || !window.histograms.is_empty() {
-                let value = match thinned {
-                    Some(function) => thinned::value(function, window).map(SampleValue::Float),
-                    None => compute(&series.name, window),
-                };
-                if let Some(value) = value {
+            if !window.left_out.is_empty() || !window.histograms.is_empty() {
+                if let Some(value) = ranges.value(window, || compute(&series.name, window)) {
                     column.set(step, value);
                 }
                 return Ok(());

@@ -1,0 +1,175 @@
+//! Range functions on downsampled data, for windows whose edges fall between the stored samples.
+//!
+//! Functions that add something up get the share of each gap between two stored samples that lies in the window. So a steady counter
+//! keeps its rate, and adjacent windows add up. Most other functions see all periods that the window touches, so no spike is lost.
+
+use std::sync::Arc;
+
+use saturn_model::Figure;
+
+use crate::ast::Extension;
+use crate::eval::base::params::SampleValue;
+use crate::eval::base::window::Window;
+use crate::eval::functions::over_time::differ;
+use crate::eval::functions::thinned;
+use crate::functions::FunctionId;
+use crate::go_text::{count_to_float, to_float};
+use crate::histogram::multiplied;
+
+/// How a range selector's window is fitted to downsampled data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fitting {
+    /// It stays as written.
+    Exact,
+    /// It moves back to the end of the last period, where the newest samples are stored.
+    Shifted,
+    /// It grows to whole periods.
+    Widened,
+    /// It grows to whole periods, and the result is scaled back.
+    Prorated,
+}
+
+impl Fitting {
+    pub(crate) fn of(function: Option<FunctionId>, extension: Option<Extension>) -> Self {
+        use FunctionId::{Idelta, Irate, LastOverTime, MaxOverTime, MinOverTime, TsOfLastOverTime};
+        match function {
+            _ if extension.is_some() => Self::Shifted,
+            None => Self::Exact,
+            Some(Irate | Idelta | LastOverTime | TsOfLastOverTime) => Self::Shifted,
+            Some(MinOverTime | MaxOverTime) => Self::Widened,
+            Some(function) if thinned::counts(function) => Self::Prorated,
+            Some(_) => Self::Widened,
+        }
+    }
+}
+
+/// The window that the query asked for, within a widened [`Window`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requested {
+    /// Exclusive.
+    pub(crate) start: i64,
+    /// Inclusive.
+    pub(crate) end: i64,
+    /// The downsampling period. The widened window has the floats of one more period on each side.
+    pub(crate) period_ms: i64,
+}
+
+impl Requested {
+    fn contains(self, time: i64) -> bool {
+        self.start < time && time <= self.end
+    }
+
+    /// The share of the time between two samples that lies in the window.
+    fn share(self, from: i64, to: i64) -> f64 {
+        to_float((to.min(self.end) - from.max(self.start)).max(0)) / to_float(to - from)
+    }
+}
+
+/// A stored float, and what happened since the one before.
+struct Step {
+    from: i64,
+    to: i64,
+    before: f64,
+    value: f64,
+    left_out: u32,
+    figure: Option<f64>,
+}
+
+fn steps(window: Window<'_>) -> impl Iterator<Item = Step> {
+    (0..window.values.len()).map(move |at| {
+        let before = at.saturating_sub(1);
+        Step {
+            from: window.timestamps[before],
+            to: window.timestamps[at],
+            before: window.values[before],
+            value: window.values[at],
+            left_out: window.left_out.counts.get(at).copied().filter(|_| at > 0).unwrap_or(0),
+            figure: window.left_out.figures.get(at).copied().filter(|figure| !Figure::is_unknown(*figure)),
+        }
+    })
+}
+
+/// The change of the value within the window. `None` if it has no two samples, or if counter resets are unknown.
+fn change(window: Window<'_>, requested: Requested, is_counter: bool) -> Option<f64> {
+    let mut change = None;
+    for step in steps(window).skip(1) {
+        let share = requested.share(step.from, step.to);
+        // As with raw samples, an outage counts only if the window has both of its ends.
+        let is_outage = step.to - step.from > requested.period_ms;
+        if share == 0.0 || is_outage && !(requested.contains(step.from) && requested.contains(step.to)) {
+            continue;
+        }
+        let lost = match step.left_out {
+            _ if !is_counter => 0.0,
+            0 if step.value < step.before => step.before,
+            0 => 0.0,
+            _ => step.figure?,
+        };
+        *change.get_or_insert(0.0) += share * (step.value - step.before + lost);
+    }
+    change
+}
+
+/// Adds up `amount` over the steps in the window. `None` if there are none, or if an amount is unknown.
+fn total(window: Window<'_>, requested: Requested, amount: impl Fn(&Step) -> Option<f64>) -> Option<f64> {
+    let mut total = None;
+    for step in steps(window) {
+        let share = match step.left_out {
+            0 => f64::from(u8::from(requested.contains(step.to))),
+            _ => requested.share(step.from, step.to),
+        };
+        if share > 0.0 {
+            *total.get_or_insert(0.0) += share * amount(&step)?;
+        }
+    }
+    total
+}
+
+/// The value of a [`Fitting::Prorated`] function of floats.
+pub(crate) fn of_floats(function: FunctionId, window: Window<'_>, requested: Requested) -> Option<f64> {
+    let count = || total(window, requested, |step| Some(f64::from(step.left_out) + 1.0));
+    let sum = || {
+        total(window, requested, |step| {
+            // Version 0.2.0 stored no sums of metrics that are named like counters.
+            let estimate = f64::from(step.left_out) * f64::midpoint(step.before, step.value);
+            Some(if step.left_out == 0 { step.value } else { step.value + step.figure.unwrap_or(estimate) })
+        })
+    };
+    let events = |happened: fn(f64, f64) -> bool| {
+        total(window, requested, |step| match step.left_out {
+            0 => Some(f64::from(u8::from(requested.contains(step.from) && happened(step.before, step.value)))),
+            _ => step.figure,
+        })
+    };
+    match function {
+        FunctionId::Rate => Some(change(window, requested, true)? * 1000.0 / to_float(requested.end - requested.start)),
+        FunctionId::Increase => change(window, requested, true),
+        FunctionId::Delta => change(window, requested, false),
+        FunctionId::CountOverTime => count(),
+        FunctionId::SumOverTime => sum(),
+        FunctionId::AvgOverTime => Some(sum()? / count()?),
+        FunctionId::Changes => events(differ),
+        FunctionId::Resets => events(|before, value| value < before),
+        _ => None,
+    }
+}
+
+/// Scales what a [`Fitting::Prorated`] function made of the native histograms of whole periods.
+pub(crate) fn of_histograms(
+    function: FunctionId,
+    window: Window<'_>,
+    requested: Requested,
+    value: SampleValue,
+) -> SampleValue {
+    let share = to_float(requested.end - requested.start) / to_float(window.end - window.start);
+    let histograms = window.histograms;
+    let factor = match function {
+        FunctionId::Rate | FunctionId::AvgOverTime => return value,
+        FunctionId::SumOverTime => share * count_to_float(histograms.count()) / count_to_float(histograms.values.len()),
+        _ => share,
+    };
+    match value {
+        SampleValue::Float(value) => SampleValue::Float(value * factor),
+        SampleValue::Histogram(value) => SampleValue::Histogram(Arc::new(multiplied(Arc::unwrap_or_clone(value), factor))),
+    }
+}
