@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
-use object_store::aws::AmazonS3Builder;
-use object_store::azure::MicrosoftAzureBuilder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::buffered::BufWriter;
-use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{
-    BackoffConfig, ClientOptions, ObjectStore, ObjectStoreExt as _, ObjectStoreScheme, PutMode, PutOptions,
+    BackoffConfig, ClientConfigKey, ObjectStore, ObjectStoreExt as _, ObjectStoreScheme, PutMode, PutOptions,
     PutPayload, RetryConfig,
 };
 use tokio::io::AsyncWriteExt as _;
@@ -56,6 +56,18 @@ pub struct Bucket {
     reads: Arc<Semaphore>,
 }
 
+/// Saturn's timeouts for the client of a store, unless its environment variables, such as `AWS_TIMEOUT`, set others.
+fn timeouts(prefix: &str) -> impl Iterator<Item = (ClientConfigKey, String)> {
+    let defaults = [(ClientConfigKey::Timeout, REQUEST_MAX), (ClientConfigKey::ConnectTimeout, CONNECT_MAX)];
+    let is_unset = move |key: &ClientConfigKey| {
+        std::env::var_os(format!("{prefix}_{}", key.as_ref().to_uppercase())).is_none()
+    };
+    defaults
+        .into_iter()
+        .filter(move |(key, _)| is_unset(key))
+        .map(|(key, limit)| (key, format!("{}s", limit.as_secs())))
+}
+
 impl Bucket {
     /// `url`: `s3://BUCKET/PREFIX`, `gs://`, `az://`, or the path of a folder. Credentials and endpoints come from the environment, by the names
     /// that the clients of these stores use. Sends nothing yet.
@@ -81,33 +93,31 @@ impl Bucket {
             ObjectStoreScheme::parse(&parsed).map_err(|error| invalid(error.to_string()))?;
         let retry =
             RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_MAX, backoff: BackoffConfig::default() };
-        let client = ClientOptions::new().with_timeout(REQUEST_MAX).with_connect_timeout(CONNECT_MAX);
         let store: Result<Arc<dyn ObjectStore>, object_store::Error> = match scheme {
             ObjectStoreScheme::Local => {
                 let path = parsed.to_file_path().map_err(|()| invalid("it is no path".into()))?;
                 return Ok(Self { store: folder(&path)?, cipher, reads });
             }
             ObjectStoreScheme::AmazonS3 => {
-                let builder =
-                    AmazonS3Builder::from_env().with_url(url).with_retry(retry).with_client_options(client);
-                let allows_http = std::env::var("AWS_ALLOW_HTTP").is_ok_and(|value| value == "true");
-                builder.with_allow_http(allows_http).build().map(|store| Arc::new(store) as _)
+                let builder = AmazonS3Builder::from_env().with_url(url).with_retry(retry);
+                let builder = timeouts("AWS").fold(builder, |builder, (key, value)| {
+                    builder.with_config(AmazonS3ConfigKey::Client(key), value)
+                });
+                builder.build().map(|store| Arc::new(store) as _)
             }
             ObjectStoreScheme::GoogleCloudStorage => {
-                let builder = GoogleCloudStorageBuilder::from_env().with_url(url);
-                builder
-                    .with_retry(retry)
-                    .with_client_options(client)
-                    .build()
-                    .map(|store| Arc::new(store) as _)
+                let builder = GoogleCloudStorageBuilder::from_env().with_url(url).with_retry(retry);
+                let builder = timeouts("GOOGLE").fold(builder, |builder, (key, value)| {
+                    builder.with_config(GoogleConfigKey::Client(key), value)
+                });
+                builder.build().map(|store| Arc::new(store) as _)
             }
             ObjectStoreScheme::MicrosoftAzure => {
-                let builder = MicrosoftAzureBuilder::from_env().with_url(url);
-                builder
-                    .with_retry(retry)
-                    .with_client_options(client)
-                    .build()
-                    .map(|store| Arc::new(store) as _)
+                let builder = MicrosoftAzureBuilder::from_env().with_url(url).with_retry(retry);
+                let builder = timeouts("AZURE").fold(builder, |builder, (key, value)| {
+                    builder.with_config(AzureConfigKey::Client(key), value)
+                });
+                builder.build().map(|store| Arc::new(store) as _)
             }
             _ => return Err(invalid("expected s3://, gs://, az://, or the path of a folder".into())),
         };
@@ -127,11 +137,29 @@ impl Bucket {
     pub async fn create(&self, name: &str, content: &[u8]) -> Result<(), ArchiveError> {
         let payload = PutPayload::from(self.cipher.pack((name, 0), content)?);
         let (path, options) = (Path::from(name), PutOptions::from(PutMode::Create));
-        self.store
-            .put_opts(&path, payload, options)
-            .await
-            .map(drop)
-            .map_err(|error| ArchiveError::of_store(name, "create", error))
+        let error = match self.store.put_opts(&path, payload.clone(), options).await {
+            Ok(_) => return Ok(()),
+            Err(error) => error,
+        };
+        let is_unsupported = error.to_string().contains("501 Not Implemented");
+        if !is_unsupported && !matches!(error, object_store::Error::AlreadyExists { .. }) {
+            return Err(ArchiveError::of_store(name, "create", error));
+        }
+        match self.size(name).await {
+            Ok(_) => Err(ArchiveError::Exists(name.to_owned())),
+            // The store has no conditional writes.
+            Err(ArchiveError::NotFound(_)) if is_unsupported => self
+                .store
+                .put(&path, payload)
+                .await
+                .map(drop)
+                .map_err(|error| ArchiveError::of_store(name, "create", error)),
+            // S3's 409 means that another write is under way, which may still fail.
+            Err(ArchiveError::NotFound(_)) => {
+                Err(ArchiveError::Unavailable { doing: format!("create {name}"), source: error.into() })
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Writes a small object as it is, for others to read. It replaces one with the same name.
@@ -184,8 +212,19 @@ impl Bucket {
     /// Some bytes of an object, as they are stored. Neighbours are fetched together.
     pub(crate) async fn ranges(&self, name: &str, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, ArchiveError> {
         let _turn = self.reads.acquire().await;
-        let fetched = self.store.get_ranges(&Path::from(name), ranges).await;
-        fetched.map_err(|error| ArchiveError::of_store(name, "read", error))
+        let error = match self.store.get_ranges(&Path::from(name), ranges).await {
+            Ok(fetched) => return Ok(fetched),
+            Err(error) => error,
+        };
+        // Stores report a range beyond the end like any other failure.
+        let end = ranges.iter().map(|range| range.end).max().unwrap_or(0);
+        if error.to_string().to_lowercase().contains("range")
+            && let Ok(size) = self.size(name).await
+            && size < end
+        {
+            return Err(ArchiveError::damaged(name, format!("it ends after {size} bytes")));
+        }
+        Err(ArchiveError::of_store(name, "read", error))
     }
 
     /// The size of an object.
