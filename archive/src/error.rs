@@ -43,6 +43,21 @@ impl ArchiveError {
         Self::Damaged { name: name.to_owned(), reason: reason.into() }
     }
 
+    /// Whether the store has lost the object, so that trying again does not help.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(self, Self::NotFound(_) | Self::Damaged { .. })
+    }
+
+    /// Whether an error comes from an object that the store has lost or damaged.
+    pub fn is_lost_object(error: &anyhow::Error) -> bool {
+        error.chain().any(|cause| cause.downcast_ref().is_some_and(Self::is_loss))
+    }
+
+    /// Whether an error comes from a store that does not answer.
+    pub fn is_outage(error: &anyhow::Error) -> bool {
+        error.chain().any(|cause| matches!(cause.downcast_ref(), Some(Self::Unavailable { .. })))
+    }
+
     pub(crate) fn of_store(name: &str, doing: &str, error: object_store::Error) -> Self {
         match error {
             object_store::Error::NotFound { .. } => Self::NotFound(name.to_owned()),

@@ -6,19 +6,36 @@
 //! * [`Reader`] (`reader.rs`): fetches rows of many objects at once, and keeps them on disk for a while.
 //! * [`TableWriter`] (`table.rs`): Parquet files, for those who know no Saturn.
 //!
-//! This crate knows neither clusters nor samples: what rows mean, `storage/src/exchange/archived.rs` says, and when objects come and go,
-//! `ring/src/records/archive.rs`.
+//! On top of these is the life cycle of a shard's samples. It knows the cluster only as a [`ShardGroup`].
+//!
+//! * `upload.rs`: the rounds of a shard's leader. `due.rs` finds what the archive lacks, `objects.rs` writes an object, `open_table.rs` the
+//!   Parquet tables of a day, and `clean.rs` removes what is no longer needed.
+//! * [`ArchiveView`] (`view.rs`): what the archive has, for a node's storage engine.
+//! * [`restore`]: the way back.
+//! * `index.rs`: the rows of the shard's Raft group, and the names of objects. `ring/src/records/archive.rs` has their rules, and
+//!   `storage/src/exchange/archived.rs` the content of objects.
 
 mod bucket;
 mod cipher;
+mod clean;
+mod due;
 mod error;
+mod index;
 mod object;
+mod objects;
+mod open_table;
 mod reader;
+pub mod restore;
 mod table;
+mod upload;
+mod view;
 
 pub use bucket::{Bucket, Listed, Pieces};
 pub use cipher::Cipher;
 pub use error::ArchiveError;
+pub use index::{DAY_MS, Deletions, OWNERS, PREFIX, Span, StateRow, read_index};
 pub use object::{Directory, ObjectSummary, ObjectWriter, Row};
 pub use reader::Reader;
 pub use table::TableWriter;
+pub use upload::{LeaderState, Pending, Round, ShardGroup};
+pub use view::ArchiveView;

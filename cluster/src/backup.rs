@@ -1,16 +1,13 @@
 //! What an archive asks of the cluster, and what a restored cluster takes back.
 
-use std::collections::BTreeMap;
-
 use saturn_model::{ShardId, TimestampMs};
-use saturn_ring::{ClusterId, KeyChange, Keys, MemberChange, SHARDS, TenantChanges, TenantRecord, Tenants};
+use saturn_ring::{
+    ClusterId, Deletion, KeyChange, Keys, MemberChange, SHARDS, TenantChanges, TenantRecord, Tenants,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::core::{Cluster, Refusal};
-use crate::shards::transfer::{WindowDigests, Windows, hash_of};
-
-/// Digests of a shard's samples, by the first milliseconds of their 2 h windows.
-type Digests = BTreeMap<TimestampMs, [u64; 256]>;
+use crate::peers::greetings::GREET_EVERY;
 
 /// What the cluster has decided about tenants and API keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -85,29 +82,33 @@ impl Cluster {
         Ok(held.map(|(shard, _)| shard).collect())
     }
 
-    /// Whether all replicas of a shard have these samples, and no others in these windows. The manifest knows that of recent windows. About
-    /// others, such as imported history, the replicas are asked.
-    pub async fn is_alike(&self, shard: ShardId, digests: &Digests) -> bool {
-        let (Ok(authority), Ok(serving)) = (self.authority(), self.serving()) else { return false };
-        let placement = authority.placement.load();
-        let Some(record) = placement.record(shard).filter(|record| record.moving.is_none()) else {
-            return false;
-        };
-        let meta = authority.groups.shard_meta(shard).unwrap_or_default();
-        let hashes = digests.iter().map(|(window, digest)| (*window, hash_of(digest)));
-        let open: WindowDigests =
-            hashes.filter(|(window, hash)| !meta.is_sealed_as(window.0, hash)).collect();
-        if open.is_empty() {
-            return true;
+    /// Tells all nodes that this one is still restoring its samples before a time.
+    pub fn note_restoring(&self, before: TimestampMs) {
+        self.0.neighbours.note_restoring(Some(before.0));
+    }
+
+    /// Tells all nodes that this one has restored its samples, and returns when they know it.
+    pub async fn note_restored(&self) {
+        self.0.neighbours.note_restoring(None);
+        if self.authority().is_ok_and(|authority| authority.placement.load().members.len() > 1) {
+            tokio::time::sleep(GREET_EVERY + GREET_EVERY / 4).await;
         }
-        let (transfers, windows) =
-            (serving.mover.transfers(), Windows { starts: open.keys().copied().collect(), ..Windows::all() });
-        for node in record.slots.iter().filter(|node| **node != authority.me) {
-            let theirs = transfers.remote_digests((shard, record.epoch), node, &windows).await;
-            if !theirs.is_ok_and(|theirs| theirs.windows == open) {
-                return false;
-            }
-        }
-        true
+    }
+
+    /// The time before which some node is still restoring samples from the archive.
+    pub fn restoring_before(&self) -> Option<TimestampMs> {
+        self.0.neighbours.restoring_before_ms().map(TimestampMs)
+    }
+
+    /// The number of a shard's last deletion, and the deletions that its record still lists.
+    ///
+    /// # Errors
+    /// If this node has not joined a cluster yet.
+    pub fn deletions(&self, shard: ShardId) -> Result<(u64, Vec<Deletion>), Refusal> {
+        let placement = self.authority()?.placement.load();
+        Ok(placement
+            .record(shard)
+            .map(|record| (record.deleted_through().0, record.deletions.clone()))
+            .unwrap_or_default())
     }
 }

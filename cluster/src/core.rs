@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use saturn_ring::NodeId;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use crate::membership::durability::{LostShards, Positions};
 use crate::membership::gossip::{GossipRequest, View};
@@ -15,7 +15,9 @@ use crate::metadata::authority::Authority;
 use crate::metadata::raft::ProposeError;
 use crate::peers::clients::Connections;
 use crate::peers::rpc_auth::Token;
+use crate::recovery::Participant;
 use crate::report::RingStatus;
+use crate::shards::markers::Markers;
 use crate::stage::{LocalNode, Options, Serving, Stage};
 
 /// This node as a part of its cluster. Clones share it.
@@ -41,6 +43,22 @@ pub(crate) struct Core {
     pub(crate) gossip: mpsc::Sender<GossipRequest>,
     /// Whether this node helps to form the cluster.
     pub(crate) is_founder: Arc<AtomicBool>,
+    /// Notified when the node must restart to apply a recovery.
+    pub(crate) restart: Arc<Notify>,
+    pub(crate) markers: Arc<Markers>,
+}
+
+impl Core {
+    /// This node's part in a recovery.
+    pub(crate) fn participant(&self) -> Participant {
+        Participant {
+            me: self.node.me.clone(),
+            data: self.node.data.clone(),
+            neighbours: Arc::clone(&self.neighbours),
+            lost_shards: Arc::clone(&self.lost_shards),
+            restart: Arc::clone(&self.restart),
+        }
+    }
 }
 
 /// Why an operator's wish was not carried out.

@@ -7,7 +7,10 @@ use std::path::Path;
 use anyhow::Context as _;
 
 /// Replaces `file` so that after a power cut it holds the old or the new bytes, whole.
-pub(crate) fn replace_file(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+///
+/// # Errors
+/// Those of the file system.
+pub fn replace_file(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     let dir = file.parent().context("a file of the data directory has a parent")?;
     let write = || -> std::io::Result<()> {
         let mut temporary = tempfile::NamedTempFile::new_in(dir)?;

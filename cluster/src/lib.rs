@@ -13,6 +13,7 @@
 //! * `operator/`: what operators see and change; `report.rs`: placement and gossip as one table.
 //! * `rows.rs`: what shards' Raft groups hold for the rest of a node.
 //! * `backup.rs`: what an archive needs to know, and what a restored cluster takes back.
+//! * `recovery.rs`: how the surviving nodes form a new cluster after the loss of a majority.
 //! * `canary.rs`: whether a sample that was written through one node is found through another.
 //! * [`Clock`]: the time to use when clocks disagree; [`tasks`]: background tasks whose panic ends the node;
 //!   [`steps`]: points at which tests kill a node in the middle of a move; [`Intervals`]: periods that tests shorten.
@@ -30,6 +31,7 @@ mod metadata;
 mod operator;
 mod peers;
 mod queries;
+mod recovery;
 mod report;
 mod rows;
 mod service;
@@ -41,6 +43,7 @@ pub mod tasks;
 pub use backup::ClusterSettings;
 pub use clock::Clock;
 pub use core::{Cluster, Force, Refusal};
+pub use files::replace_file;
 pub use intervals::Intervals;
 pub use joining::StartAgain;
 pub use life::Running;

@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use crate::clock::{self};
 use crate::core::{Cluster, Core};
 use crate::joining::seeds::{Names, Seeds};
-use crate::joining::{Joining, confirming, forming};
+use crate::joining::{Joining, StartAgain, confirming, forming};
 use crate::membership::durability::{LostShards, Positions};
 use crate::membership::gossip::{self, GossipRequest, View};
 use crate::membership::identity::Role;
@@ -31,8 +31,11 @@ use crate::peers::greetings::Greeter;
 use crate::peers::replica::{Admission, Replica};
 use crate::peers::rpc_auth::Token;
 use crate::peers::secrets;
+use crate::recovery;
 use crate::report::RingStatus;
 use crate::service::{self, PeerService};
+use crate::shards::agreement::Agreement;
+use crate::shards::markers::Markers;
 use crate::shards::moves::Mover;
 use crate::shards::rebalance;
 use crate::shards::repair::Repairer;
@@ -82,9 +85,12 @@ impl Cluster {
         runtime: &Handle,
         hangup: Signal,
     ) -> anyhow::Result<(Self, Running)> {
+        recovery::apply(&node).context("cannot apply the recovery")?;
         let (gossip, inbox) = mpsc::channel(16);
         let (view_sender, view) = watch::channel(View::default());
         let core = Arc::new(Core::new(node, options, runtime, view, gossip)?);
+        core.positions.load(&core.node.data.positions_path());
+        core.node.engine.use_replicas(Arc::new(Agreement::new(&core, runtime)));
         let (leave, left) = watch::channel(false);
         let (failed, failure) = oneshot::channel();
         let running = Arc::clone(&core);
@@ -151,6 +157,8 @@ impl Core {
             view,
             gossip,
             is_founder: Arc::default(),
+            restart: Arc::default(),
+            markers: Arc::new(Markers::open(node.data.markers_path(), node.data.was_member())),
             node,
             options,
         })
@@ -191,6 +199,7 @@ impl Core {
                 Err(_) if self.gossip.is_closed() => Some(why_ended((&mut gossip).await, "gossip")),
                 failed => failed.err(),
             },
+            () = self.restart.notified() => Some(StartAgain.into()),
             () = secrets => Some(anyhow::anyhow!("the task that handles SIGHUP stopped unexpectedly")),
         };
         if let Some(error) = error {
@@ -200,6 +209,7 @@ impl Core {
         let _ = self.gossip.send(GossipRequest::Leave).await;
         until_ended(grpc).await;
         until_ended(gossip).await;
+        self.positions.save(&self.node.data.positions_path());
     }
 
     /// The server and the clients for calls between nodes.
@@ -231,6 +241,7 @@ impl Core {
             neighbours: Arc::clone(&self.neighbours),
             questions: self.node.questions.clone(),
             queries: self.node.queries.clone(),
+            recovery: self.participant(),
         };
         let grpc =
             service::serve(service, (self.token.clone(), self.options.tls.clone()), tcp, until_true(left));
@@ -321,7 +332,11 @@ impl Core {
                 "ready"
             );
             let repairer = Repairer::new(authority.clone(), mover.transfers(), Arc::clone(&self.node.clock));
-            let repairing = repairer.run(Arc::clone(&self.lost_shards), behind, data.clone());
+            let repairing = repairer.with_markers(Arc::clone(&self.markers)).run(
+                Arc::clone(&self.lost_shards),
+                behind,
+                data.clone(),
+            );
             let _repairer = Task::spawn("repair", repairing);
             let _greeter = Task::spawn("greetings", greeter.run(doors.coordinator.clone()));
             let _mover = Task::spawn("moves", mover.clone().run());

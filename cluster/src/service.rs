@@ -32,6 +32,7 @@ use crate::peers::replica::Replica;
 use crate::peers::rpc_auth::Token;
 use crate::peers::tls::NodeTls;
 use crate::peers::{clients, incoming, spans, wire};
+use crate::recovery::Participant;
 use crate::shards::transfer::source;
 use crate::stage::Stage;
 use crate::steps;
@@ -59,6 +60,7 @@ pub(crate) struct PeerService {
     pub(crate) questions: mpsc::Sender<Question>,
     /// Who answers queries.
     pub(crate) queries: mpsc::Sender<PeerQuery>,
+    pub(crate) recovery: Participant,
 }
 
 type LabelsStream = BoxStream<'static, Result<peer::ShardLabels, Status>>;
@@ -307,7 +309,8 @@ impl Peer for PeerService {
     ) -> Result<Response<peer::ListWindowsReply>, Status> {
         let message = request.into_inner();
         let replica = self.replica(&message.cluster)?;
-        Ok(Response::new(source::list_windows(&replica, &message).map_err(invalid)?))
+        let listed = tokio::task::spawn_blocking(move || source::list_windows(&replica, &message)).await;
+        Ok(Response::new(listed.map_err(|error| Status::internal(error.to_string()))?.map_err(invalid)?))
     }
 
     async fn pull_placement(
@@ -458,6 +461,20 @@ impl Peer for PeerService {
         let peer::SpansRequest { cluster, trace } = request.into_inner();
         self.metadata(&cluster)?;
         Ok(Response::new(peer::SpansReply { spans: spans::kept(&trace) }))
+    }
+
+    async fn recover(
+        &self,
+        request: Request<peer::RecoverRequest>,
+    ) -> Result<Response<peer::RecoverReply>, Status> {
+        let peer::RecoverRequest { cluster, step } = request.into_inner();
+        let authority = self.stage.borrow().authority().cloned().ok_or_else(not_yet)?;
+        check_cluster(&cluster, &authority.placement)?;
+        let take = || {
+            anyhow::Ok(serde_json::to_vec(&self.recovery.take(&authority, &serde_json::from_slice(&step)?)?)?)
+        };
+        let state = take().map_err(|error| Status::unavailable(format!("{error:#}")))?;
+        Ok(Response::new(peer::RecoverReply { state: state.into() }))
     }
 
     async fn greet(&self, request: Request<peer::Greeting>) -> Result<Response<peer::Greeting>, Status> {

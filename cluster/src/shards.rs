@@ -1,6 +1,8 @@
 //! Transfers of samples between nodes: moves and repair; and deletions.
 
+pub(crate) mod agreement;
 pub(crate) mod deletions;
+pub(crate) mod markers;
 pub(crate) mod moves;
 pub(crate) mod rebalance;
 pub(crate) mod repair;

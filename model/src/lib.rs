@@ -53,7 +53,7 @@ pub use metadata::{MetricMetadata, MetricType};
 pub use sample::stale::{STALE_NAN_BITS, is_stale_nan};
 pub use sample::{Sample, TimestampMs, WINDOW_MS, float_beats_histogram, resolve, resolve_histograms};
 pub use series::{
-    Estimate, Figure, HistogramColumns, Known, LeftOut, Resolution, Resolutions, Selection, SeriesColumns,
-    Unread, Windows, merge_columns, merge_histograms,
+    Estimate, Figure, HistogramColumns, Known, LeftOut, Resolution, Resolutions, SampleTimes, Selection,
+    SeriesColumns, Unread, Windows, merge_columns, merge_histograms, union_pieces,
 };
 pub use tenant::{InvalidTenant, TenantId};

@@ -12,8 +12,10 @@ use crate::{
 };
 
 mod left_out;
+mod union;
 
 pub use left_out::{Figure, LeftOut, Resolution, Resolutions, Unread, Windows};
+pub use union::{SampleTimes, union_pieces};
 
 /// Memory per sample: its time, its value, and half as much again for spare capacity of the columns.
 const SAMPLE_BYTES: usize = 24;
@@ -265,29 +267,27 @@ impl SeriesColumns {
         self.left_out.clear();
     }
 
-    /// Adds another copy of the series. Where samples were left out, both must have the same ones; otherwise [`LeftOut::differs`].
+    /// Adds another copy of the series. If the two differ where samples were left out, the result is their union, and [`LeftOut::differs`].
     pub fn merge_copy(&mut self, other: &Self) {
         let bits = |value: &f64| value.to_bits();
-        let mut floats = self.left_out.join(
+        let floats = self.left_out.join(
             (&self.timestamps, self.values.iter().map(bits)),
             (&other.timestamps, other.values.iter().map(bits)),
             &other.left_out,
         );
         let (own, others) = (&self.histograms, &other.histograms);
-        let mut histograms = own.left_out.join(
+        let histograms = own.left_out.join(
             (&own.timestamps, own.values.iter()),
             (&others.timestamps, others.values.iter()),
             &others.left_out,
         );
-        let lens = |columns: &Self| (columns.timestamps.len(), columns.histograms.timestamps.len());
-        let (own_lens, other_lens) = (lens(self), lens(other));
+        if floats.differs || histograms.differs {
+            self.merge_downsampled(other);
+            self.left_out.differs = true;
+            return;
+        }
         self.merge(&other.timestamps, &other.values);
         self.merge_histograms(&other.histograms.timestamps, &other.histograms.values);
-        let merged_lens = lens(self);
-        let copies = [(&self.left_out, own_lens.0), (&other.left_out, other_lens.0)];
-        floats.settle(copies, merged_lens.0);
-        let copies = [(&self.histograms.left_out, own_lens.1), (&other.histograms.left_out, other_lens.1)];
-        histograms.settle(copies, merged_lens.1);
         (self.left_out, self.histograms.left_out) = (floats, histograms);
         self.extend_left_out();
     }

@@ -99,6 +99,13 @@ impl Alerting {
 
     /// Does what this node's shards ask for, and answers other nodes, for ever.
     pub(crate) async fn run(self: Arc<Self>, questions: mpsc::Receiver<Question>) {
+        if let Some(archiving) = &self.archiving {
+            let alerting = Arc::downgrade(&self);
+            // Whoever works with the shard reads its rows again.
+            archiving.on_rows_restored(move |shard| {
+                alerting.upgrade().iter().for_each(|alerting| alerting.owned.leave(shard))
+            });
+        }
         tokio::join!(
             Arc::clone(&self).answer_all(questions),
             Arc::clone(&self).look_after_shards(),

@@ -1,35 +1,32 @@
 //! The archive: where samples go before they are too old for the nodes' disks, and from which a lost cluster comes back.
 //!
-//! * `upload.rs`: what the leader of a shard's Raft group does. `objects.rs` makes the objects, `stored.rs` has their names and what the groups
-//!   know of them.
-//! * `open_table.rs`: hours as Parquet.
-//! * `shelf.rs`: what the archive has, for the storage engine, which reads old samples there.
+//! The crate `saturn-archive` uploads and restores a shard. This module runs that for the shards of a node.
+//!
+//! * `group.rs`: a shard's Raft group and replicas, as the archive sees them.
 //! * `release.rs`: days that go early, because a disk fills.
 //! * `restore.rs`: the way back.
 
+mod group;
 mod metrics;
-mod objects;
-mod open_table;
 mod release;
 mod restore;
-mod shelf;
-mod stored;
-mod upload;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
-use std::path::Path;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use saturn_archive::{ArchiveError, Reader};
+use saturn_archive::{
+    ArchiveError, ArchiveView, LeaderState, OWNERS, PREFIX, Pending, Reader, Span, read_index,
+};
 use saturn_cluster::tasks::Task;
 use saturn_cluster::{Clock, Intervals, Lead};
 use saturn_model::ShardId;
-use saturn_proto::report::{ArchiveNodeReport, RestoreReport};
+use saturn_proto::report::{ArchiveNodeReport, PendingObjectReport, RestoreReport};
 use saturn_ring::ClusterId;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -39,30 +36,31 @@ use crate::config::ArchiveConfig;
 use crate::life::{Now, Serving};
 use metrics::ArchiveMetrics;
 pub(crate) use release::Release;
-pub(crate) use restore::Order;
-pub(crate) use shelf::Shelf;
-use stored::{OWNERS, PREFIX, Span, read_index};
-use upload::Shard;
+pub(crate) use restore::{Order, Wish};
 
 /// Time between two looks at whether the node serves.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long objects stay that were replaced: so far back goes a restore.
-const REPLACED_KEPT_MS: i64 = 7 * 86_400_000;
+/// Time until the next round, after one that left something pending.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// After so many such rounds in a row, they count as an error.
+const RETRIES_MAX: u32 = 6;
+/// Pending objects that a node reports one by one.
+const PENDING_REPORTED_MAX: usize = 20;
 
-/// See the module's description.
+/// The archive's work on one node.
 pub(crate) struct Archiving {
     now: Now,
     clock: Arc<Clock>,
     config: ArchiveConfig,
-    shelf: Arc<Shelf>,
+    view: Arc<ArchiveView>,
+    /// The file that has the order of a restore until that is done.
+    restore_file: PathBuf,
+    /// Hears of shards whose rows a restore has changed.
+    rows_restored: OnceLock<Box<dyn Fn(ShardId) + Send + Sync>>,
     metrics: ArchiveMetrics,
     progress: Mutex<Progress>,
     /// Somebody wants a round now.
     wanted: Notify,
-    /// Terms of office in which this node knows all catalogues.
-    checked: Mutex<HashSet<Lead>>,
-    /// When shards were cleaned last.
-    cleaned: Mutex<HashMap<ShardId, Instant>>,
 }
 
 /// What operators want to know.
@@ -74,6 +72,10 @@ struct Progress {
     done_ms: Option<i64>,
     /// Objects to make, by shard.
     waiting: HashMap<ShardId, usize>,
+    /// What the last round left undone, and how many rounds in a row have left something.
+    pending: (Vec<PendingObjectReport>, u32),
+    /// Whether the next round replaces lost objects by what the nodes have.
+    accepts_loss: bool,
     restore: Option<RestoreReport>,
     /// When this node asked for an early release last.
     released: Option<Instant>,
@@ -103,44 +105,43 @@ impl Archiving {
         Ok(Arc::new(Self {
             now,
             clock,
-            shelf: Arc::new(Shelf::new(reader, runtime, config.kept)),
+            view: Arc::new(ArchiveView::new(reader, runtime, config.kept)),
+            restore_file: data_dir.join("restore.json"),
+            rows_restored: OnceLock::new(),
             config,
             metrics,
             progress: Mutex::default(),
             wanted: Notify::new(),
-            checked: Mutex::default(),
-            cleaned: Mutex::default(),
         }))
     }
 
     /// Begins to archive. Returns what the storage engine asks, and the task, which ends with its handle. `question` puts a release
     /// into the form in which members ask each other.
-    pub(crate) fn start(self: Arc<Self>, question: fn(Release) -> Bytes) -> (Arc<Shelf>, Task) {
-        (Arc::clone(&self.shelf), Task::spawn("archive", self.run(question)))
-    }
-
-    fn kept_ms(&self) -> Option<i64> {
-        self.config.kept.map(|kept| i64::try_from(kept.as_millis()).unwrap_or(i64::MAX))
+    pub(crate) fn start(self: Arc<Self>, question: fn(Release) -> Bytes) -> (Arc<ArchiveView>, Task) {
+        (Arc::clone(&self.view), Task::spawn("archive", self.run(question)))
     }
 
     /// Archives what this node's shards have, for ever.
     async fn run(self: Arc<Self>, question: fn(Release) -> Bytes) {
+        let mut leaders: HashMap<Lead, LeaderState> = HashMap::new();
         loop {
             let Ok(serving) = self.now.serving() else {
                 tokio::time::sleep(LOOK_EVERY).await;
                 continue;
             };
-            if self.shelf.refresh(&serving.cluster) {
-                serving.engine.look_at_retention();
-            }
+            self.resume_restore(&serving);
+            self.refresh(&serving);
             if let Some(release) = self.next_release(&serving) {
                 // A member that misses this keeps the day until the next release.
                 let _ = serving.cluster.ask_members(question(release)).await;
             }
             self.progress.lock().rounds.0 += 1;
-            let archived = self.round(&serving).await;
-            self.note(archived);
-            if tokio::time::timeout(Intervals::get().archive, self.wanted.notified()).await.is_ok() {
+            let archived = self.round(&serving, &mut leaders).await;
+            self.refresh(&serving);
+            let pause = Intervals::get().archive;
+            let pause = if self.note(archived) { pause.min(RETRY_AFTER) } else { pause };
+            if tokio::time::timeout(pause, self.wanted.notified()).await.is_ok() {
+                leaders.values_mut().for_each(LeaderState::list_again);
                 // What is in memory is over, too.
                 let engine = serving.engine.clone();
                 let _ = tokio::task::spawn_blocking(move || engine.flush()).await;
@@ -148,67 +149,119 @@ impl Archiving {
         }
     }
 
-    fn note(&self, archived: anyhow::Result<()>) {
+    /// Takes over what the groups of this node's shards know.
+    fn refresh(&self, serving: &Serving) {
+        let cluster = &serving.cluster;
+        let Ok(held) = cluster.held_shards() else { return };
+        let refresh = |shard: &ShardId| {
+            self.view
+                .refresh(*shard, &group::deletions(cluster, *shard)?, |prefix| cluster.rows(*shard, prefix))
+        };
+        if held.iter().filter(|shard| refresh(shard) == Ok(true)).count() > 0 {
+            serving.engine.look_at_retention();
+        }
+        self.view.retain(&held);
+    }
+
+    /// Records the outcome of a round. Whether another one should follow soon.
+    fn note(&self, archived: anyhow::Result<Vec<PendingObjectReport>>) -> bool {
         let mut progress = self.progress.lock();
         let waiting: usize = progress.waiting.values().sum();
         self.metrics.waiting.set(i64::try_from(waiting).unwrap_or(i64::MAX));
-        match archived {
-            Ok(()) => {
+        if let Ok(pending) = &archived {
+            let lost = pending.iter().filter(|pending| pending.is_loss).count();
+            self.metrics.lost.set(i64::try_from(lost).unwrap_or(i64::MAX));
+        }
+        let error = match archived {
+            Ok(pending) if pending.is_empty() => {
                 if progress.error.take().is_some() {
                     tracing::info!("the archive is up to date again");
                 }
                 let now_ms = self.clock.now_ms();
-                progress.done_ms = Some(now_ms);
-                progress.rounds.1 = progress.rounds.0;
+                (progress.done_ms, progress.pending, progress.rounds.1) =
+                    (Some(now_ms), Default::default(), progress.rounds.0);
                 self.metrics.done.set(now_ms as f64 / 1000.0);
+                return false;
             }
-            Err(error) => {
-                self.metrics.failures.inc();
-                let error = format!("{error:#}");
-                if progress.error.as_ref() != Some(&error) {
-                    tracing::warn!(
-                        error,
-                        "cannot archive samples; trying again every minute, old samples stay until then"
-                    );
+            Ok(pending) => {
+                let worst = pending.iter().find(|pending| pending.is_loss).unwrap_or(&pending[0]).clone();
+                progress.pending = (pending, progress.pending.1 + 1);
+                if !worst.is_loss && progress.pending.1 < RETRIES_MAX {
+                    return true;
                 }
-                progress.error = Some(error);
+                let advice = if worst.is_loss {
+                    ": put it back, or give it up with `saturnctl archive save --accept-loss`"
+                } else {
+                    ""
+                };
+                format!("shard {}, {}: {}{advice}", worst.shard, worst.key, worst.reason)
             }
+            Err(error) => format!("{error:#}"),
+        };
+        self.metrics.failures.inc();
+        if progress.error.as_ref() != Some(&error) {
+            tracing::warn!(
+                error,
+                "cannot archive samples; trying again every minute, old samples stay until then"
+            );
         }
+        progress.error = Some(error);
+        false
     }
 
     /// Goes through the shards whose Raft groups this node leads.
-    async fn round(&self, serving: &Serving) -> anyhow::Result<()> {
+    async fn round(
+        &self,
+        serving: &Serving,
+        leaders: &mut HashMap<Lead, LeaderState>,
+    ) -> anyhow::Result<Vec<PendingObjectReport>> {
         let leads = serving.cluster.leads();
         self.progress.lock().waiting.retain(|shard, _| leads.iter().any(|lead| lead.shard == *shard));
+        leaders.retain(|lead, _| leads.contains(lead));
+        let accepts_loss = std::mem::take(&mut self.progress.lock().accepts_loss);
         if leads.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
-        self.checked.lock().retain(|lead| leads.contains(lead));
-        let cluster = serving.cluster.settings()?.cluster;
-        self.check_owner(cluster).await?;
-        let mut outcome = Ok(());
+        self.check_owner(serving.cluster.settings()?.cluster).await?;
+        self.view.resume();
+        let (mut pending, mut failure) = (Vec::new(), None);
         for lead in leads {
-            let archived = async { Shard::open(self, serving, (lead, cluster)).await?.archive().await };
-            if let Err(error) = archived.await {
-                let is_away = error
-                    .chain()
-                    .any(|cause| matches!(cause.downcast_ref(), Some(ArchiveError::Unavailable { .. })));
-                outcome = Err(error.context(format!("shard {}", lead.shard)));
-                if is_away {
-                    break;
+            let group = group::Group { archiving: self, serving, lead };
+            match group.archive(leaders.entry(lead).or_default(), accepts_loss).await {
+                Ok(undone) => {
+                    let shard = lead.shard.0;
+                    pending.extend(undone.into_iter().map(|Pending { key, reason, is_loss }| {
+                        PendingObjectReport { shard, key, reason, is_loss }
+                    }));
                 }
+                Err(error) if ArchiveError::is_outage(&error) => {
+                    return Err(error.context(format!("shard {}", lead.shard)));
+                }
+                Err(error) => failure = Some(error.context(format!("shard {}", lead.shard))),
             }
         }
-        outcome
+        failure.map_or(Ok(pending), Err)
     }
 
     /// The number of the last owner, and whether it is this cluster.
     async fn owner(&self, cluster: ClusterId) -> anyhow::Result<(u64, bool)> {
-        let bucket = self.shelf.reader.bucket();
+        let bucket = self.view.bucket();
         let Some(last) = bucket.list(OWNERS).await?.pop() else { return Ok((0, false)) };
         let owner: Owner = serde_json::from_slice(&bucket.read(&last.name).await?)?;
         let number = last.name.rsplit_once('/').and_then(|(_, number)| number.parse().ok()).unwrap_or(0);
         Ok((number, owner.cluster == cluster))
+    }
+
+    /// Whether a cluster has ever written to the archive.
+    async fn was_owner(&self, cluster: ClusterId) -> anyhow::Result<bool> {
+        for found in self.view.bucket().list(OWNERS).await? {
+            if serde_json::from_slice::<Owner>(&self.view.bucket().read(&found.name).await?)?.cluster
+                == cluster
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Two clusters must not write to one archive.
@@ -218,28 +271,32 @@ impl Archiving {
             (0, false) => self.own(cluster, 1).await,
             (_, false) => bail!(
                 "another cluster writes to this archive: choose another prefix with --archive.url, or take it over with \
-                 `saturnctl archive restore`"
+                 `saturnctl archive restore`, which changes nothing in a cluster that has written to it before"
             ),
         }
     }
 
     async fn own(&self, cluster: ClusterId, number: u64) -> anyhow::Result<()> {
         let owner = serde_json::to_vec(&Owner { cluster, since_ms: self.clock.now_ms() })?;
-        match self.shelf.reader.bucket().create(&format!("{OWNERS}/{number:06}"), &owner).await {
+        match self.view.bucket().create(&format!("{OWNERS}/{number:06}"), &owner).await {
             // Maybe another node of this cluster; the next round will tell.
             Ok(()) | Err(ArchiveError::Exists(_)) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Begins a round now.
-    pub(crate) fn hurry(&self) {
+    /// Begins a round now. `accepts_loss`: it replaces lost objects by what the nodes have.
+    pub(crate) fn hurry(&self, accepts_loss: bool) {
+        let mut progress = self.progress.lock();
+        if accepts_loss {
+            (progress.accepts_loss, progress.error) = (true, None);
+        }
         self.wanted.notify_one();
     }
 
     /// Where the archive is, and whether it is encrypted.
     pub(crate) fn place(&self) -> (String, bool) {
-        (self.config.url.clone(), self.shelf.reader.bucket().cipher().encrypts())
+        (self.config.url.clone(), self.view.bucket().cipher().encrypts())
     }
 
     /// What this node does for the archive.
@@ -250,6 +307,7 @@ impl Archiving {
             report.error.clone_from(&progress.error);
             report.done_ms = progress.done_ms;
             (report.round, report.round_done) = progress.rounds;
+            report.pending = progress.pending.0.iter().take(PENDING_REPORTED_MAX).cloned().collect();
             report.restore.clone_from(&progress.restore);
             report.waiting = progress.waiting.values().sum::<usize>() as u64;
         }

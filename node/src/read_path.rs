@@ -91,6 +91,7 @@ impl SeriesSource for QuorumSource {
         self.reads.note(&selection.tenant, metrics);
         let mut missing = describe_missing(&answer.completeness);
         missing.extend(describe_unread(&answer.value));
+        missing.extend(describe_restore(&self.cluster, &selection));
         Ok(Fetched { series: answer.value, missing })
     }
 
@@ -106,7 +107,12 @@ impl SeriesSource for QuorumSource {
         series_max: usize,
         within: Within<'_, Moment>,
     ) -> Result<Option<PartialGroups>, FetchError> {
-        let Some(Readers { members, shards }) = self.coordinator.readers(&selection.tenant) else {
+        // Only a plain read can warn.
+        let readers = self
+            .coordinator
+            .readers(&selection.tenant)
+            .filter(|_| describe_restore(&self.cluster, &selection).is_none());
+        let Some(Readers { members, shards }) = readers else {
             return Ok(None);
         };
         let written = self.coordinator.tenant(&selection.tenant).written.len();
@@ -289,6 +295,15 @@ pub(crate) fn describe_unread(series: &[SeriesColumns]) -> Option<String> {
     Some(format!(
         "incomplete answer: cannot read the archive, so most samples from {first:.0} to {last:.0} are missing: see \
          `saturnctl archive status`"
+    ))
+}
+
+/// The warning for a selection of which samples are still to be restored from the archive.
+pub(crate) fn describe_restore(cluster: &Cluster, selection: &Selection) -> Option<String> {
+    let before = cluster.restoring_before().filter(|before| selection.start < *before)?;
+    let before = jiff::Timestamp::from_millisecond(before.0).unwrap_or_default();
+    Some(format!(
+        "incomplete answer: samples before {before:.0} are still being restored: see `saturnctl archive status`"
     ))
 }
 

@@ -203,7 +203,7 @@ pub(crate) async fn serve(
     let opened = tokio::select! {
         opened = node.open(opening, |engine| {
             // Before retention looks at anything.
-            archive.iter().for_each(|(shelf, _)| engine.use_archive(Arc::clone(shelf) as _));
+            archive.iter().for_each(|(view, _)| engine.use_archive(Arc::clone(view) as _));
             node.start(engine, sockets, &config, reloader.moves_rate(), (&control, hangup))
         }) => opened,
         () = stop.next() => {

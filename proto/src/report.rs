@@ -260,6 +260,24 @@ pub struct PlanReport {
     pub losses: Vec<String>,
 }
 
+/// The new cluster that the surviving nodes form after the loss of a majority.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RecoveryReport {
+    /// The ID of the cluster that lost its majority.
+    pub former_cluster: String,
+    /// The members of the new cluster.
+    pub survivors: Vec<String>,
+    /// The members that do not answer, or that have an empty data directory.
+    pub lost: Vec<String>,
+    /// The replication factor of the new cluster.
+    pub replication_factor: u8,
+    /// The replication factor of the former cluster.
+    pub former_replication_factor: u8,
+    /// What is or may be missing in the new cluster, in words.
+    pub losses: Vec<String>,
+}
+
 /// One shard's metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -312,6 +330,9 @@ pub struct ArchiveNodeReport {
     pub round_done: u64,
     /// Days and windows that are to be archived.
     pub waiting: u64,
+    /// Why some of them could not be archived in the last round.
+    #[serde(default)]
+    pub pending: Vec<PendingObjectReport>,
     /// Shards with samples in the archive.
     pub shards: u64,
     /// Objects with samples.
@@ -326,6 +347,20 @@ pub struct ArchiveNodeReport {
     pub last_ms: Option<i64>,
     /// The last restore, if there was one since the node started.
     pub restore: Option<RestoreReport>,
+}
+
+/// A day or window of a shard that the archive lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PendingObjectReport {
+    /// The shard.
+    pub shard: u16,
+    /// The key of the object, such as `day/2026-01-31`.
+    pub key: String,
+    /// Why it is not archived.
+    pub reason: String,
+    /// Whether the store has lost samples that the nodes no longer have.
+    pub is_loss: bool,
 }
 
 /// How far a restore is on a node.

@@ -484,7 +484,8 @@ impl<S: SeriesSource> Frontend<S> {
             }
             None => (None, None),
         };
-        let Computed { result, missing, is_approximate, prepared } = self.complete(query, known, moment.as_ref()).await?;
+        let Computed { result, missing, is_approximate, prepared } =
+            self.complete(query, known, moment.as_ref()).await?;
         let QueryResult { value, annotations, samples } = result;
         let bytes = bytes_of(&value);
         if let Value::Matrix(series) = &value

@@ -51,6 +51,11 @@ pub struct RefusedNewSeries {
     pub reason: String,
 }
 
+impl RefusedNewSeries {
+    /// Stands for the name of a limit if the series are not new, but have samples in a gap of their downsampled data.
+    pub const DOWNSAMPLED: &str = "downsampled";
+}
+
 /// How much a list may hold.
 #[derive(Clone, Copy, Debug)]
 pub struct ListBounds<'a> {

@@ -35,8 +35,9 @@ pub use ids::{ClusterId, Epoch, Generation, InvalidName, NodeId, Zone};
 pub use owners::placement::{MemberStatus, Placement, PlacementError, PlacementMember};
 pub use owners::plan::PlannedMove;
 pub use owners::rebalance::Rebalance;
+pub use owners::recovery::{Recovery, Survivor};
 pub use owners::shuffle::{Spread, Subset};
-pub use records::archive::{ArchiveCatalogue, ArchiveIndex, ArchivedObject};
+pub use records::archive::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject};
 pub use records::cluster_meta::{
     ClusterChange, ClusterCommand, ClusterMeta, MemberChange, MemberError, REPLICATION_FACTORS,
 };

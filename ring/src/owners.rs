@@ -3,4 +3,5 @@
 pub(crate) mod placement;
 pub(crate) mod plan;
 pub(crate) mod rebalance;
+pub(crate) mod recovery;
 pub(crate) mod shuffle;

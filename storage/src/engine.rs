@@ -34,22 +34,24 @@ use saturn_model::{
 
 use crate::check::CheckReport;
 use crate::check::scrub;
-use crate::engine::archive::Archive;
+use crate::engine::archive::{Archive, Replicas};
 use crate::engine::durability::Durability;
 use crate::engine::options::{EngineStats, PerTenant, ReadLimits};
 use crate::engine::store::{Store, temporary_dir};
 use crate::error::StorageError;
-use crate::exchange::archived;
+use crate::exchange::day_digest;
 use crate::exchange::digest;
 use crate::exchange::drop_shard;
 use crate::exchange::import::{self, Importer};
-use crate::exchange::released;
+use crate::exchange::known_days::DayDigest;
 use crate::exchange::snapshot::{self, LogPosition, ShardSnapshot};
+use crate::head::late::{self, Screened};
 use crate::head::lately;
 use crate::head::room::{SeriesLimit, SeriesLimits};
 use crate::labels;
 use crate::notes::ExportedNotes;
 use crate::read::{self, SeriesStream};
+use crate::segments::days::{self, DayState};
 use crate::segments::flush;
 use crate::segments::keys::{Span, WINDOW_MS, Window};
 use crate::segments::retention::Retention;
@@ -118,11 +120,22 @@ impl Engine {
         let series_limits = Arc::clone(&store.series_limits.read());
         let mut wait_for = None;
         for batch in &batches {
-            let room = (store.is_full_of_series(), series_limits.of(&batch.tenant));
-            let shard = store.shard(batch.shard);
-            let appended = shard.append(batch, store.wal(), store.note_limits(), room);
-            // What was stored before an error stays.
-            let appended = appended.inspect_err(|_| store.note_changes(&batches))?;
+            let (shard, mut screened) = (store.shard(batch.shard), None::<Screened>);
+            let appended = loop {
+                let room = (store.is_full_of_series(), series_limits.of(&batch.tenant));
+                let storable = screened
+                    .as_ref()
+                    .map_or((&**batch, None), |screened| (&*screened.batch, Some(screened.as_of)));
+                let appended = shard.append(storable, store.wal(), store.note_limits(), room);
+                // What was stored before an error stays.
+                if let Some(appended) = appended.inspect_err(|_| store.note_changes(&batches))? {
+                    break appended;
+                }
+                store.note_changes(&batches[..outcomes.len()]);
+                let (store, shard, batch) = (Arc::clone(store), Arc::clone(&shard), Arc::clone(batch));
+                let screening = tokio::task::spawn_blocking(move || late::screen(&store, &shard, batch));
+                screened = Some(screening.await.map_err(|_| StorageError::Closed)??);
+            };
             if appended.logged {
                 wait_for = match durability.of(&batch.tenant) {
                     Durability::Fsync => Some(Ack::Durable),
@@ -133,7 +146,14 @@ impl Engine {
             if !appended.refused.is_empty() {
                 store.refused.add(&batch.tenant, labels_of(batch, &appended.refused));
             }
-            outcomes.push(AppendOutcome { unknown: appended.unknown, refused: appended.refused });
+            let mut outcome = AppendOutcome { unknown: appended.unknown, refused: appended.refused };
+            if let Some(Screened { unknown, rejected, .. }) = screened {
+                outcome.unknown.extend(unknown);
+                outcome.unknown.sort_unstable();
+                outcome.unknown.dedup();
+                outcome.refused.extend(rejected.into_iter().map(|index| (index, SeriesLimit::Downsampled)));
+            }
+            outcomes.push(outcome);
         }
         store.note_changes(&batches);
         if let Some(ack) = wait_for {
@@ -431,40 +451,29 @@ impl Engine {
         digest::digest(&self.inner.store, shard, window, until, slice_ms)
     }
 
-    /// Whether all samples of a day are in the form in which an archive takes them, with what is kept of them.
-    pub fn is_merged(&self, shard: ShardId, day: TimestampMs) -> bool {
-        archived::is_merged(&self.inner.store, shard, day)
+    /// A digest of a whole day, which is the same before and after downsampling. Blocks.
+    ///
+    /// # Errors
+    /// `Invalid` if no day begins there; `Corrupt` if stored data is damaged.
+    pub fn day_digest(&self, shard: ShardId, day: TimestampMs) -> Result<DayDigest, StorageError> {
+        day_digest::of(&self.inner.store, shard, day)
+    }
+
+    /// The days of which the shard has something on disk, ascending. Looks at no sample.
+    pub fn days(&self, shard: ShardId) -> Vec<DayState> {
+        let Some(shard) = self.inner.store.known_shard(shard) else { return Vec::new() };
+        days::states(&shard.segments_and_tombstones().0, &shard.kept_segments())
+    }
+
+    /// From now on, a day is downsampled only once the replicas agree on it. To be called once.
+    pub fn use_replicas(&self, replicas: Arc<dyn Replicas>) {
+        let _ = self.inner.store.replicas.set(replicas);
     }
 
     /// From now on, samples of days go only once an archive has them, and are read there. To be called once.
     pub fn use_archive(&self, archive: Arc<dyn Archive>) {
         let _ = self.inner.store.archive.set(archive);
         self.look_at_retention();
-    }
-
-    /// Whether the archive has all samples that are here of a day. Reads them, unless neither has changed. Blocks.
-    ///
-    /// # Errors
-    /// Those of IO. A day that is damaged here is not archived.
-    pub fn is_archived(&self, shard: ShardId, day: TimestampMs) -> Result<bool, StorageError> {
-        let Some(window) = Window::of(day.0) else { return Ok(false) };
-        Ok(released::compare(&self.inner.store, shard, window)?.is_some_and(|compared| compared.is_same))
-    }
-
-    /// Whether the archive has samples of a day that were deleted here since. Reads names there after a deletion. Blocks.
-    ///
-    /// # Errors
-    /// As with [`Engine::is_archived`].
-    pub fn is_outdated(&self, shard: ShardId, day: TimestampMs) -> Result<bool, StorageError> {
-        let Some(window) = Window::of(day.0) else { return Ok(false) };
-        released::is_outdated(&self.inner.store, shard, window)
-    }
-
-    /// Whether samples of some series of a day are gone, and a few of them are kept.
-    pub fn is_thinned(&self, shard: ShardId, day: TimestampMs) -> bool {
-        let Some(shard) = self.inner.store.known_shard(shard) else { return false };
-        let (segments, _) = shard.segments_and_tombstones();
-        segments.iter().any(|segment| segment.is_thinned && segment.key.window.start() == day.0)
     }
 
     /// Whether a read may wait for the archive.
@@ -543,6 +552,16 @@ impl Engine {
         let (segments, _) = shard.segments_and_tombstones();
         let windows = snapshot::windows_on_disk(&segments).into_iter();
         windows.map(|window| TimestampMs(window.start())).collect()
+    }
+
+    /// The windows of the shard that may have got samples since a marker of this data directory, and the marker of this moment. Markers
+    /// hold across restarts; 0 is the beginning. Reads only samples in memory. Blocks while a flush runs.
+    pub fn changed_windows(&self, shard: ShardId, since: u64) -> (Vec<TimestampMs>, u64) {
+        // One more, so that 0 is never a marker.
+        let marker = *self.inner.store.next_segment.lock() + 1;
+        // A marker from the future is one of a directory that this one has replaced.
+        let first_segment = if since > marker { 0 } else { since.saturating_sub(1) };
+        (self.snapshot(shard).windows_from(first_segment), marker)
     }
 
     /// Whether this node has anything of the shard that [`Engine::drop_shards`] would remove: series, or samples. Looks

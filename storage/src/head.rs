@@ -2,8 +2,10 @@
 
 pub(crate) mod activity;
 pub(crate) mod copy;
+pub(crate) mod downsampling;
 pub(crate) mod histograms;
 pub(crate) mod index;
+pub(crate) mod late;
 pub(crate) mod lately;
 pub(crate) mod marks;
 pub(crate) mod refused;

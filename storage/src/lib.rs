@@ -55,7 +55,7 @@ extern crate self as saturn_storage;
 
 pub use check::offline::{LogRecord, Offline, OfflineStats, SegmentInfo, SeriesInfo};
 pub use check::{CheckReport, Damage};
-pub use engine::archive::{Archive, ArchivedDay, ArchivedPages, Rows};
+pub use engine::archive::{Archive, ArchivedDay, Replicas, Rows, StoredObject};
 pub use engine::clock::StorageClock;
 pub use engine::durability::Durability;
 pub use engine::options::{EngineOptions, EngineStats, PerTenant, ReadLimits};
@@ -63,9 +63,10 @@ pub use engine::start::{OpenProgress, Opening};
 pub use engine::steps::{STEPS, StepHook};
 pub use engine::{AppendOutcome, Engine};
 pub use error::StorageError;
-pub use exchange::archived::{ArchivedRow, ArchivedSpan, check_archived};
+pub use exchange::archived::{ArchivedRow, ArchivedSpan, check_archived, has_selected_series};
 pub use exchange::exported::{EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX};
 pub use exchange::import::{Imported, Importer};
+pub use exchange::known_days::DayDigest;
 pub use exchange::snapshot::{
     Export, ExportChunk, ExportCursor, ExportScope, ExportedSeries, LogPosition, ShardSnapshot,
 };
@@ -74,5 +75,6 @@ pub use head::room::{SeriesLimit, SeriesLimits};
 pub use notes::ExportedNotes;
 pub use read::SeriesStream;
 pub use rocks::ChunkInfo;
+pub use segments::days::DayState;
 pub use segments::retention::{Ladder, Retention, SeriesRetention};
 pub use segments::tombstones::AgreedDeletions;

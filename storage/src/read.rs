@@ -21,7 +21,8 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::{Head, Shard};
 use crate::rocks::{Blocks, SegmentReader};
-use crate::segments::keys::{KeptSegment, Segment, SeriesKey, Tombstone};
+use crate::segments::kept::Kind;
+use crate::segments::keys::{KeptSegment, Scope, Segment, SeriesKey, Span, Tombstone};
 use crate::segments::mask::Mask;
 use crate::segments::past;
 pub(crate) use archive::needs_archive;
@@ -66,6 +67,8 @@ pub(crate) struct Scan<'a> {
     fetched_to: usize,
     /// Kept samples of the days of `sources`.
     kept: Vec<KeptSource<'a>>,
+    /// The raw samples of a series on days on which it is downsampled.
+    late: SeriesColumns,
 }
 
 struct Source<'a> {
@@ -75,6 +78,10 @@ struct Source<'a> {
     reader: Option<SegmentReader<'a>>,
     /// Which of [`Scan::kept`] may stand for all samples. The first one that has a series counts.
     kept: Vec<usize>,
+    /// The other sources of its day, if it or they span the whole day.
+    same_day: Vec<usize>,
+    /// Of a downsampled day: its raw samples in the archive, and what hides some of those.
+    archived: Option<(SegmentReader<'a>, Mask)>,
     /// Whether its samples are wanted from the archive, which did not answer.
     is_unread: bool,
 }
@@ -107,6 +114,7 @@ impl<'a> Scan<'a> {
             sources: Vec::new(),
             fetched_to: 0,
             kept: Vec::new(),
+            late: SeriesColumns::default(),
         }
     }
 
@@ -244,7 +252,25 @@ impl<'a> Scan<'a> {
             let kept = self.look.kept_of((at, &self.segments), &kept);
             let kept = kept.into_iter().map(&mut place).collect();
             let (segment, mask) = (Arc::clone(segment), Mask::new(&self.tombstones, segment));
-            self.sources.push(Source { segment, mask, reader: None, kept, is_unread: false });
+            let (place, mut same_day) = (self.sources.len(), Vec::new());
+            let earlier = self.sources.iter_mut().enumerate().rev();
+            for (at, other) in earlier.take_while(|(_, other)| {
+                Scope::of(Span::Day, &other.segment) == Scope::of(Span::Day, &segment)
+            }) {
+                if other.segment.span == Span::Day || segment.span == Span::Day {
+                    other.same_day.push(place);
+                    same_day.push(at);
+                }
+            }
+            self.sources.push(Source {
+                segment,
+                mask,
+                reader: None,
+                kept,
+                same_day,
+                archived: None,
+                is_unread: false,
+            });
         }
     }
 
@@ -258,54 +284,40 @@ impl<'a> Scan<'a> {
         // Late samples: nothing may be left out of what is behind them.
         let first_in_memory = times.copied().min().unwrap_or(i64::MAX);
         let copied = same.start - self.copied_from..same.end - self.copied_from;
-        self.fetch_archived();
-        let same = &self.series[same];
-        // Days of which only kept samples are left. What came of them since was too old.
-        let mut thinned: Vec<Range<i64>> = Vec::new();
-        for Source { segment, mask, reader, kept, is_unread } in &mut self.sources {
-            let Some((key, ordinal)) = same.iter().find(|(_, ordinal)| segment.ordinals.contains(*ordinal))
-            else {
-                continue;
+        self.fetch_archived()?;
+        self.late.clear_samples();
+        // The end of the last day on which the series is downsampled, and whether any such day has raw samples, too.
+        let (mut downsampled_until, mut is_mixed) = (i64::MIN, false);
+        for at in 0..self.sources.len() {
+            let series = &self.series[same.clone()];
+            let own = |source: &Source<'_>| {
+                series.iter().find(|(_, ordinal)| source.segment.ordinals.contains(*ordinal)).copied()
             };
-            if thinned.last().is_some_and(|day| segment.key.window.start() < day.end) {
-                continue;
-            }
-            let of_day = OfDay { key, ordinal: *ordinal, day: segment, mask };
-            if *is_unread {
-                let span =
-                    (segment.first_ms.max(*self.range.start()), segment.last_ms.min(*self.range.end()));
-                columns.left_out.unread = columns.left_out.unread.join(Unread(Some(span)));
-            }
-            let is_fetched = segment.is_thinned && reader.is_some();
-            let mut read_all = |range: &RangeInclusive<i64>, columns: &mut SeriesColumns| {
-                let reader =
-                    reader.get_or_insert_with(|| self.store.rocks.segment_reader(segment, self.blocks));
-                reader.read(key, *ordinal, range, mask, columns)
-            };
-            let is_whole = segment.end() <= first_in_memory && !mask.hides_some_of(*ordinal);
-            let read = match kept.iter().copied().find(|at| self.kept[*at].has(*ordinal)) {
-                _ if is_fetched => {
-                    thinned.push(segment.key.window.start()..segment.end());
-                    Ok(false)
-                }
-                _ if segment.is_thinned => {
-                    thinned.push(segment.key.window.start()..segment.end());
-                    let mut reads =
-                        kept.iter().map(|at| self.kept[*at].read_thinned(of_day, &self.range, columns));
-                    reads.find(|read| !matches!(read, Ok(false))).unwrap_or(Ok(true))
-                }
-                Some(kept) if is_whole => self.kept[kept].read(of_day, &self.range, columns, &mut read_all),
-                _ => Ok(false),
-            };
-            let read = match read {
-                Ok(false) => read_all(&self.range, columns),
-                read => read.map(drop),
+            let Some((key, ordinal)) = own(&self.sources[at]) else { continue };
+            let others = self.sources[at]
+                .same_day
+                .iter()
+                .map(|other| &self.sources[*other])
+                .filter(|other| own(other).is_some());
+            let (is_shared, is_late) = others
+                .fold((false, false), |(_, is_late), other| (true, is_late || other.segment.is_thinned));
+            let source = &self.sources[at];
+            let has_more = is_shared || first_in_memory < source.segment.end();
+            let read = if source.segment.is_thinned {
+                let has_raw = has_more || source.archived.is_some();
+                (downsampled_until, is_mixed) = (source.segment.end(), is_mixed || has_raw);
+                self.read_downsampled(at, (&key, ordinal), has_raw, columns)
+            } else if is_late {
+                let range = whole_periods(&self.range);
+                self.sources[at].read_all((self.store, self.blocks), (&key, ordinal), &range, &mut self.late)
+            } else {
+                self.read_raw(at, (&key, ordinal), has_more, columns)
             };
             read.map_err(|error| {
                 if matches!(error, StorageError::Corrupt { .. }) {
                     self.store.metrics.corrupt_reads.inc();
                 }
-                let in_memory = self.shard.index.read().get(*ordinal).map(|known| known.labels());
+                let in_memory = self.shard.index.read().get(ordinal).map(|known| known.labels());
                 let labels = self.labels[place.clone()].iter().flatten().next();
                 match in_memory.as_ref().or(labels) {
                     Some(labels) => error.of_series(labels),
@@ -313,12 +325,101 @@ impl<'a> Scan<'a> {
                 }
             })?;
         }
-        if thinned.last().is_some_and(|day| first_in_memory < day.end) {
-            let is_too_old = |time: i64| thinned.iter().any(|day| day.contains(&time));
-            self.in_memory[copied].iter_mut().for_each(|columns| columns.retain(|time| !is_too_old(time)));
+        if first_in_memory < downsampled_until {
+            for in_memory in &mut self.in_memory[copied] {
+                self.late.merge(&in_memory.timestamps, &in_memory.values);
+                self.late.merge_histograms(&in_memory.histograms.timestamps, &in_memory.histograms.values);
+                in_memory.clear_samples();
+            }
+        }
+        if is_mixed {
+            columns.merge_downsampled(&self.late);
+            columns.clip(*self.range.start(), *self.range.end(), self.look.has_windows());
         }
         Ok(())
     }
+
+    /// Adds the samples of a raw segment, or the downsampled data that stands for them. `has_more`: whether the series has other samples
+    /// on that day.
+    fn read_raw(
+        &mut self,
+        at: usize,
+        (key, ordinal): (&SeriesKey, u32),
+        has_more: bool,
+        columns: &mut SeriesColumns,
+    ) -> Result<(), StorageError> {
+        let Source { segment, mask, reader, kept, .. } = &mut self.sources[at];
+        let mut read_all = |range: &RangeInclusive<i64>, columns: &mut SeriesColumns| {
+            let reader = reader.get_or_insert_with(|| self.store.rocks.segment_reader(segment, self.blocks));
+            reader.read(key, ordinal, range, mask, columns)
+        };
+        let kept = kept.iter().copied().find(|at| self.kept[*at].has(ordinal));
+        if let Some(kept) = kept.filter(|_| !has_more && !mask.hides_some_of(ordinal))
+            && self.kept[kept].read(
+                OfDay { key, ordinal, day: segment, mask },
+                &self.range,
+                columns,
+                &mut read_all,
+            )?
+        {
+            return Ok(());
+        }
+        read_all(&self.range, columns)
+    }
+
+    /// Adds the downsampled data of a day. Its raw samples from the archive go to [`Scan::late`]. `has_raw`: whether there may be any raw
+    /// samples, which can only be told from duplicates by whole periods of the finest tier.
+    fn read_downsampled(
+        &mut self,
+        at: usize,
+        (key, ordinal): (&SeriesKey, u32),
+        has_raw: bool,
+        columns: &mut SeriesColumns,
+    ) -> Result<(), StorageError> {
+        let Source { segment, mask, kept, archived, is_unread, .. } = &mut self.sources[at];
+        if *is_unread {
+            let span = (segment.first_ms.max(*self.range.start()), segment.last_ms.min(*self.range.end()));
+            columns.left_out.unread = columns.left_out.unread.join(Unread(Some(span)));
+        }
+        let range = if has_raw { whole_periods(&self.range) } else { self.range.clone() };
+        if let Some((reader, mask)) = archived
+            && !reader.is_not_archived(key)?
+        {
+            reader.read(key, ordinal, &range, mask, &mut self.late)?;
+        }
+        let finest_first;
+        let kept = if has_raw || mask.hides_some_of(ordinal) {
+            finest_first = KeptSource::finest_first(&self.kept, kept);
+            &finest_first
+        } else {
+            &*kept
+        };
+        for at in kept {
+            if self.kept[*at].read_thinned(OfDay { key, ordinal, day: segment, mask }, &range, columns)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Source<'a> {
+    fn read_all(
+        &mut self,
+        (store, blocks): (&'a Store, Blocks),
+        (key, ordinal): (&SeriesKey, u32),
+        range: &RangeInclusive<i64>,
+        columns: &mut SeriesColumns,
+    ) -> Result<(), StorageError> {
+        let reader = self.reader.get_or_insert_with(|| store.rocks.segment_reader(&self.segment, blocks));
+        reader.read(key, ordinal, range, &self.mask, columns)
+    }
+}
+
+/// A time range, widened to the periods of the coarsest tier.
+fn whole_periods(range: &RangeInclusive<i64>) -> RangeInclusive<i64> {
+    let (first, last) = Kind::QuarterDays.shape().around(*range.start(), *range.end());
+    first.min(*range.start())..=last.max(*range.end())
 }
 
 /// See `Engine::estimate`.

@@ -308,19 +308,17 @@ impl Rocks {
     }
 
     /// Makes imported segments live, with the rows of their series and days, in one step.
-    pub(crate) fn commit_import<'a>(
+    pub(crate) fn commit_import(
         &self,
-        segments: impl Iterator<Item = &'a Segment>,
-        kept: &[KeptSegment],
+        segment: &Segment,
         index: Vec<IndexWrite>,
     ) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
         for row in index {
             self.add_index_write(&mut batch, row);
         }
-        for (key, value) in segments.map(Segment::to_row).chain(kept.iter().map(KeptSegment::to_row)) {
-            batch.put_cf(self.family(META), key, value);
-        }
+        let (key, value) = segment.to_row();
+        batch.put_cf(self.family(META), key, value);
         self.write_durably(batch)
     }
 

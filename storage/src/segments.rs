@@ -2,8 +2,10 @@
 
 pub(crate) mod classes;
 pub(crate) mod day_rows;
+pub(crate) mod days;
 pub(crate) mod expiry;
 pub(crate) mod flush;
+pub(crate) mod fold;
 pub(crate) mod join;
 pub(crate) mod kept;
 pub(crate) mod keys;
@@ -13,5 +15,6 @@ pub(crate) mod merge;
 pub(crate) mod page;
 pub(crate) mod past;
 pub(crate) mod retention;
+pub(crate) mod tiers;
 pub(crate) mod tombstones;
 pub(crate) mod writer;

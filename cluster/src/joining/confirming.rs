@@ -205,7 +205,7 @@ async fn take_place(
     };
     Ok(format!(
         "the cluster knows {me} with another data directory, and {why}: start {me} with that directory; if it is lost, run \
-         `saturnctl ring replace {me} {me}`, which needs a majority of the nodes"
+         `saturnctl ring replace {me} {me}`, which needs a majority of the nodes, or else `saturnctl ring recover`"
     ))
 }
 

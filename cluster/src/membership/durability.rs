@@ -2,7 +2,7 @@
 //!
 //! Every node reports the durable position of its log: in each gossip packet, and in each answer to a write, so
 //! that a coordinator knows the positions of the replicas that acknowledged. The others remember the highest
-//! position of each data directory for as long as they run. A node that starts asks for it before it does
+//! position of each data directory for as long as they run, and across a clean stop. A node that starts asks for it before it does
 //! anything else (`recall` in `joining/confirming.rs`). If its disk has less, the disk lost acknowledged data: either it
 //! lied about fdatasync, or an older copy replaced the data directory.
 //!
@@ -14,11 +14,12 @@
 //! If a directory is lost altogether, the operator replaces it with an empty one under the same name (`saturnctl
 //! ring replace NODE NODE`). It is filled in the same way.
 //!
-//! Two losses stay undetected: one after which no node is left that remembers the position, and one of the last
+//! Two losses stay undetected: one after which every node that knew the position was killed, and one of the last
 //! moment before a node's end, in writes that it coordinated itself, because the others only hear of these with
 //! its next packet.
 
 use std::collections::{BTreeSet, HashMap};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock};
@@ -31,10 +32,14 @@ use saturn_ring::{DurablePosition, Generation, NodeId};
 use saturn_storage::{Engine, LogPosition};
 use uuid::Uuid;
 
+use crate::files::replace_file;
 use crate::membership::identity::Losses;
 
 /// Maximum number of data directories whose positions are remembered. It is more than a cluster has members.
 const HEARD_MAX: usize = 10_000;
+
+/// A position in `positions.json`: node, generation, segment and offset.
+type Saved = (NodeId, Uuid, u64, u64);
 
 /// The durable positions of this node and of those that it has heard of.
 pub(crate) struct Positions {
@@ -76,6 +81,32 @@ impl Positions {
         if heard.len() < HEARD_MAX || heard.contains_key(&key) {
             let known = heard.entry(key).or_default();
             *known = position.max(*known);
+        }
+    }
+
+    /// Stores the positions of the others, for the next start. It is not done while the node runs: disk snapshots of a running cluster are
+    /// never simultaneous, and if all of them were restored, the later ones would condemn the earlier ones.
+    pub(crate) fn save(&self, file: &Path) {
+        let heard = self.heard.lock().clone();
+        let saved: Vec<Saved> = heard
+            .into_iter()
+            .map(|((node, generation), at)| (node, generation.0, at.segment, at.offset))
+            .collect();
+        if let Err(error) =
+            replace_file(file, &serde_json::to_vec(&saved).expect("plain data can be written"))
+        {
+            tracing::warn!(error = format!("{error:#}"), "cannot store the log positions of the other nodes");
+        }
+    }
+
+    /// Takes over the positions of the last clean stop.
+    pub(crate) fn load(&self, file: &Path) {
+        let saved: Vec<Saved> = std::fs::read(file)
+            .ok()
+            .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+            .unwrap_or_default();
+        for (node, generation, segment, offset) in saved {
+            self.hear(&node, Generation(generation), DurablePosition { segment, offset });
         }
     }
 

@@ -134,6 +134,21 @@ impl DataDir {
         self.path.join("raft")
     }
 
+    /// Where the node remembers how far it has compared its shards with the other replicas.
+    pub(crate) fn markers_path(&self) -> PathBuf {
+        self.path.join("repair.json")
+    }
+
+    /// Where a stopped node remembers the durable positions of the others.
+    pub(crate) fn positions_path(&self) -> PathBuf {
+        self.path.join("positions.json")
+    }
+
+    /// Where the node keeps the plan of a recovery until it has applied it.
+    pub(crate) fn recovery_path(&self) -> PathBuf {
+        self.path.join("recovery.json")
+    }
+
     /// Where the node remembers the time.
     pub fn clock_path(&self) -> PathBuf {
         self.path.join("clock.json")

@@ -51,6 +51,8 @@ struct Neighbour {
     frontend: Option<Instant>,
     /// When it greeted this node last, or answered.
     heard: Option<Instant>,
+    /// Its samples before this time are still to be restored from the archive.
+    restoring_before_ms: Option<i64>,
 }
 
 impl Neighbour {
@@ -81,6 +83,7 @@ pub(crate) struct Neighbours {
     packets: Packets,
     pressure: Pressure,
     spoken: Spoken,
+    restoring_before_ms: RwLock<Option<i64>>,
     known: RwLock<BTreeMap<NodeId, Neighbour>>,
     unreachable: Gauge,
 }
@@ -105,6 +108,7 @@ impl Neighbours {
             packets: Packets::new(registry),
             pressure: Pressure::default(),
             spoken: Spoken::default(),
+            restoring_before_ms: RwLock::default(),
             known: RwLock::default(),
             unreachable: Gauge::default(),
         };
@@ -168,6 +172,16 @@ impl Neighbours {
         let speaks = |id| known.get(id).is_some_and(|other| other.silence.is_none() && other.speaks >= LEVEL);
         let frontends = known.iter().filter(|(_, other)| other.is_frontend()).map(|(id, _)| id);
         members.iter().map(|member| &member.id).chain(frontends).all(|id| *id == self.me || speaks(id))
+    }
+
+    pub(crate) fn note_restoring(&self, before_ms: Option<i64>) {
+        *self.restoring_before_ms.write() = before_ms;
+    }
+
+    /// The time before which this node or another one is still restoring samples.
+    pub(crate) fn restoring_before_ms(&self) -> Option<i64> {
+        let others = self.known.read().values().filter_map(|other| other.restoring_before_ms).max();
+        others.max(*self.restoring_before_ms.read())
     }
 
     /// Whether another member can take writes.
@@ -246,6 +260,7 @@ impl Neighbours {
             spoken: self.spoken.level(),
             stores_nothing: self.role == Role::Frontend,
             version: env!("CARGO_PKG_VERSION").into(),
+            restoring_before_ms: *self.restoring_before_ms.read(),
         }
     }
 
@@ -259,7 +274,15 @@ impl Neighbours {
 
     pub(crate) fn hear(&self, node: &NodeId, greeting: peer::Greeting, clock: Option<OtherClock>) {
         let peer::Greeting {
-            started, missed, storage_problem, speaks, spoken, stores_nothing, version, ..
+            started,
+            missed,
+            storage_problem,
+            speaks,
+            spoken,
+            stores_nothing,
+            version,
+            restoring_before_ms,
+            ..
         } = greeting;
         self.spoken.raise(spoken.min(LEVEL));
         let mut known = self.known.write();
@@ -270,6 +293,7 @@ impl Neighbours {
         neighbour.heard = Some(Instant::now());
         neighbour.speaks = speaks;
         neighbour.version = version;
+        neighbour.restoring_before_ms = restoring_before_ms;
         neighbour.frontend = stores_nothing.then(Instant::now);
         neighbour.storage_problem = Some(storage_problem).filter(|problem| !problem.is_empty());
         neighbour.clock = clock.or(neighbour.clock);

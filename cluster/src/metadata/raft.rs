@@ -16,6 +16,7 @@ mod codec;
 pub(crate) mod format;
 mod log;
 mod network;
+pub(crate) mod reseed;
 mod state;
 mod types;
 
@@ -239,6 +240,16 @@ impl Groups {
             Some((id.shard()?, metrics.current_term)).filter(|_| leads)
         });
         led.collect()
+    }
+
+    /// The term and index of the last entry that this node has applied, by shard number.
+    pub(crate) fn applied(&self) -> BTreeMap<u16, (u64, u64)> {
+        let groups = self.groups.read();
+        let applied = groups.iter().filter_map(|(id, group)| {
+            let applied = group.saved.read().applied?;
+            Some((id.shard()?.0, (applied.leader_id.term, applied.index)))
+        });
+        applied.collect()
     }
 
     /// The rows of a shard's group as this node has applied them.

@@ -28,6 +28,7 @@ use crate::membership::identity::forgotten;
 use crate::metadata::authority::Authority;
 use crate::metadata::raft::{Founding, GroupId, GroupStatus, MetaCommand, Voter};
 use crate::peers::wire;
+use crate::shards::deletions;
 use crate::tasks;
 
 /// Time between two looks at all groups.
@@ -315,7 +316,11 @@ async fn settle(authority: &Authority, shards: Vec<(ShardId, ShardRecord)>) {
     let steps = shards.iter().filter(|(shard, record)| placement.record(*shard) == Some(record));
     let steps = steps.map(async |(shard, record)| {
         let known = known.clone();
-        if let Err(error) = authority.decide(*shard, record, RecordStep::Settle { known }).await {
+        let settled = async {
+            deletions::record_for_archive(authority, *shard, record).await?;
+            anyhow::Ok(authority.decide(*shard, record, RecordStep::Settle { known }).await?)
+        };
+        if let Err(error) = settled.await {
             tracing::debug!(
                 %shard, error = format!("{error:#}"),
                 "cannot finish the deletions of a shard yet; trying again"

@@ -15,7 +15,7 @@ use crate::core::{Cluster, Refusal};
 use crate::metadata::authority::Authority;
 use crate::report::liveness_text;
 use crate::shards::repair::Repairer;
-use crate::shards::transfer::{WindowDigests, Windows};
+use crate::shards::transfer::{RemoteDigests, WindowDigests, Windows};
 use crate::stage::Serving;
 
 impl Cluster {
@@ -49,8 +49,11 @@ impl Cluster {
     /// If that fails.
     pub async fn digest(&self, shard: u16) -> Result<String, Refusal> {
         let transfers = self.serving()?.mover.transfers();
-        let digests = transfers.local_digests(ShardId(shard), &Windows::all()).await;
-        digests.map(|digests| combined(&digests)).map_err(|e| Refusal::Unavailable(e.to_string()))
+        let (shard, all) = (ShardId(shard), Windows::all());
+        let digests =
+            futures::try_join!(transfers.local_digests(shard, &all), transfers.local_days(shard, &all));
+        let (windows, days) = digests.map_err(|error| Refusal::Unavailable(error.to_string()))?;
+        Ok(combined(&RemoteDigests { windows, days, is_lacking: false }.by_window_or_day()))
     }
 
     /// Compares this node's shards, or one of them, with the other replicas, and copies missing samples from

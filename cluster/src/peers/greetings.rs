@@ -12,7 +12,7 @@ use crate::membership::neighbours::Neighbours;
 use crate::peers::clients::{Coordinator, NodePeers};
 
 /// Time between two greetings.
-const GREET_EVERY: Duration = Duration::from_secs(3);
+pub(crate) const GREET_EVERY: Duration = Duration::from_secs(3);
 /// Who takes longer does not answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// If a node sends its own greetings this late, it was suspended.

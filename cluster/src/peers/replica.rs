@@ -13,8 +13,8 @@ use saturn_model::{
 };
 use saturn_replication::{
     AppendRequest, Batch, BatchReply, CardinalityReply, CardinalityRequest, Changes, LabelItems,
-    LabelsAnswer, LabelsQuestion, LabelsRequest, PeerError, PlacementHandle, Position, Replies,
-    SelectRequest, SelectSink, ShardRefusal, ShardReply,
+    LabelsAnswer, LabelsQuestion, LabelsRequest, PeerError, PlacementHandle, Position, RefusedNewSeries,
+    Replies, SelectRequest, SelectSink, ShardRefusal, ShardReply,
 };
 use saturn_ring::{Access, Epoch, Fence, NodeId, TenantSetting};
 use saturn_storage::{AppendOutcome, Engine, ReadLimits, SeriesLimit, SeriesStream, StorageError};
@@ -208,6 +208,10 @@ impl Replica {
                 let text =
                     "has the maximum number of series in memory (--storage.max-series): add nodes or memory";
                 return ("storage.max-series", format!("{} {text}", self.id));
+            }
+            SeriesLimit::Downsampled => {
+                let text = "samples lie between those of a day that is already downsampled, so they may be duplicates";
+                return (RefusedNewSeries::DOWNSAMPLED, text.to_owned());
             }
             SeriesLimit::Tenant => ("series_max", "active series"),
             SeriesLimit::Metric => ("series_per_metric_max", "active series with the same name"),

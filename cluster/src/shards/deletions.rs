@@ -3,15 +3,18 @@
 
 use std::time::Duration;
 
+use anyhow::Context as _;
 use futures::StreamExt as _;
 use saturn_model::{Selection, ShardId};
-use saturn_ring::{DELETIONS_MAX, Epoch, NodeId, Overdue, Placement, ShardRecord};
+use saturn_ring::{
+    ArchiveDeletion, ArchiveIndex, DELETIONS_MAX, Epoch, NodeId, Overdue, Placement, ShardRecord,
+};
 use saturn_storage::{AgreedDeletions, Engine, StorageError};
 use uuid::Uuid;
 
 use crate::membership::durability::LostShards;
 use crate::metadata::authority::Authority;
-use crate::metadata::raft::ProposeError;
+use crate::metadata::raft::{MetaCommand, ProposeError, Row, RowsCommand};
 
 /// Most bytes that the selectors of one deletion may take.
 const SELECTORS_BYTES_MAX: usize = 4096;
@@ -62,6 +65,45 @@ pub(crate) fn late_shards(records: &[(ShardId, ShardRecord)], missing: &[(NodeId
         !record.is_in_force(&done.cloned().collect())
     };
     records.iter().filter(|(_, record)| is_late(record)).map(|(shard, _)| *shard).collect()
+}
+
+/// Stores the deletions of a shard's record as rows of its Raft group, if the group has an archive. The archive needs them until it has
+/// rewritten its objects, which may be long after the record has forgotten them.
+///
+/// # Errors
+/// If this node does not lead the group, or there is no majority.
+pub(crate) async fn record_for_archive(
+    authority: &Authority,
+    shard: ShardId,
+    record: &ShardRecord,
+) -> anyhow::Result<()> {
+    authority.groups.linearize(shard.into()).await?;
+    let rows = |prefix: &str| authority.groups.rows(shard, prefix.as_bytes());
+    if rows(ArchiveIndex::LISTED_ROW)?.is_empty() {
+        return Ok(());
+    }
+    let mut new = Vec::new();
+    for deletion in record.deletions.iter().map(ArchiveDeletion::from) {
+        let key = format!("{}{}", ArchiveDeletion::ROWS, deletion.key());
+        if rows(&key)?.is_empty() {
+            new.push(Row { key: key.into_bytes(), value: Some(serde_json::to_vec(&deletion)?) });
+        }
+    }
+    let term = authority
+        .groups
+        .led()
+        .into_iter()
+        .find(|(led, _)| *led == shard)
+        .context("this node does not lead the shard")?
+        .1;
+    // A row at a time, because the selectors of all deletions may be too large for one entry.
+    for row in new {
+        authority
+            .groups
+            .propose(shard.into(), MetaCommand::Rows(RowsCommand { term, rows: vec![row] }))
+            .await?;
+    }
+    Ok(())
 }
 
 /// Carries out the deletions of a placement before it is adopted, in the shards that this node stores. Each

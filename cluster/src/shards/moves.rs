@@ -375,7 +375,7 @@ impl Mover {
             let digests = self.transfers.remote_digests((shard, epoch), &node, &Windows::all()).await;
             let digests = digests.with_context(|| format!("cannot compare with {node}"))?;
             ensure!(!digests.is_lacking, "the disk of {node} lost data and is being repaired");
-            let mut digests = digests.windows;
+            let mut digests = digests.by_window_or_day();
             digests.retain(|window, _| is_over(*window));
             if let Err(other) = leaving.heard(digests.clone()) {
                 let differing = differing_windows(other, &digests).len();

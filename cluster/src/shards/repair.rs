@@ -8,6 +8,8 @@
 //! A node does this soon after its start, because it was away, and soon after it learns that it missed writes
 //! ([`Behind`]). Otherwise it does so only now and then, because digests read all the data that they cover.
 //!
+//! Besides the latest windows, each comparison covers those that the other nodes have changed since the last one (`markers.rs`).
+//!
 //! A node whose disk lost acknowledged data (`durability.rs`) first copies everything that the others have, of
 //! all times.
 //!
@@ -33,7 +35,8 @@ use crate::membership::behind::{Behind, SETTLED};
 use crate::membership::durability::LostShards;
 use crate::membership::identity::{DataDir, Losses};
 use crate::metadata::authority::Authority;
-use crate::shards::transfer::{Progress, Transfers, WindowDigests, Windows, differing_windows};
+use crate::shards::markers::Markers;
+use crate::shards::transfer::{Progress, Transfers, WindowDigests, Windows, day_of, differing_windows};
 
 /// Time between two regular comparisons. Each one reads hours of data on every node.
 const LOOK_EVERY: Duration = Duration::from_secs(15 * 60);
@@ -128,11 +131,16 @@ pub(crate) struct Repairer {
     transfers: Arc<Transfers>,
     clock: Arc<Clock>,
     turns: Arc<Mutex<HashMap<ShardId, ShardTurns>>>,
+    markers: Arc<Markers>,
 }
 
 impl Repairer {
     pub(crate) fn new(authority: Authority, transfers: Arc<Transfers>, clock: Arc<Clock>) -> Self {
-        Self { authority, transfers, clock, turns: Arc::default() }
+        Self { authority, transfers, clock, turns: Arc::default(), markers: Arc::default() }
+    }
+
+    pub(crate) fn with_markers(self, markers: Arc<Markers>) -> Self {
+        Self { markers, ..self }
     }
 
     /// First copies back what the disk has lost, if anything; then compares again and again, for ever.
@@ -168,11 +176,14 @@ impl Repairer {
             let repaired = self.compare(None, until, Extent::Turn).await;
             rest = (began.elapsed() * REST_FACTOR).min(LOOK_EVERY);
             if repaired.failed == 0 {
+                self.markers.note_complete();
                 began.checked_sub(SETTLED).inspect(|until| behind.caught_up(*until));
                 (pause, retry) = (LOOK_EVERY, LOOK_SOON);
             } else {
                 (pause, retry) = (retry, (retry * 2).min(LOOK_EVERY));
             }
+            let markers = Arc::clone(&self.markers);
+            _ = tokio::task::spawn_blocking(move || markers.save()).await;
         }
     }
 
@@ -276,20 +287,37 @@ impl Repairer {
         taken: &mut u64,
     ) -> anyhow::Result<()> {
         let meta = self.authority.groups.shard_meta(shard).unwrap_or_default();
-        let windows = match extent {
-            Extent::All => Windows::until(until),
-            Extent::Turn => {
-                let latest = latest_windows(until);
-                let older = self.older_windows(shard, record, latest[0]).await;
-                let mut turns = self.turns.lock();
-                let starts = turns.entry(shard).or_default().next(older, latest, &meta);
-                Windows { starts, ..Windows::until(until) }
+        let (mut markers, mut windows) = (HashMap::new(), Windows::until(until));
+        if extent == Extent::Turn {
+            let latest = latest_windows(until);
+            let mut older: BTreeSet<TimestampMs> = self.transfers.local_windows(shard).into_iter().collect();
+            let mut starts = BTreeSet::new();
+            for node in record.holders().filter(|node| **node != self.authority.me) {
+                let since = self.markers.get(shard, node);
+                let theirs =
+                    self.transfers.remote_windows((shard, record.epoch), node, since.unwrap_or(0)).await;
+                // A node that does not answer is reported when it is compared with.
+                let Ok(theirs) = theirs else { continue };
+                older.extend(theirs.all);
+                starts.extend(theirs.changed.into_iter().filter(|start| since.is_some() && *start < until));
+                markers.insert(node.clone(), theirs.marker);
             }
-        };
+            older.retain(|start| *start < latest[0]);
+            starts.extend(self.turns.lock().entry(shard).or_default().next(older, latest, &meta));
+            windows.starts = starts.into_iter().collect();
+        }
         let mut comparison = Comparison::new(&self.transfers, (shard, record.epoch), windows).await?;
         let mut outcome = Ok(());
         while let Some(node) = comparing.next().cloned() {
-            comparing.heard(match comparison.with(&node).await {
+            let mut compared = comparison.with(&node).await;
+            match markers.get(&node) {
+                Some(marker) if compared.is_ok() => self.markers.set(shard, &node, *marker),
+                None if extent == Extent::Turn && compared.is_ok() => {
+                    compared = Err(anyhow::anyhow!("{node} did not list its windows"))
+                }
+                _ => {}
+            }
+            comparing.heard(match compared {
                 Ok(Difference { differs: false, .. }) => Compared::Same,
                 Ok(Difference { differs: true, .. }) => {
                     *taken += 1;
@@ -308,23 +336,6 @@ impl Repairer {
             self.seal(shard, record.epoch, comparison.mine.into_iter().filter(new).collect()).await?;
         }
         Ok(())
-    }
-
-    /// The windows before `latest` in which any of the shard's nodes reports samples.
-    async fn older_windows(
-        &self,
-        shard: ShardId,
-        record: &ShardRecord,
-        latest: TimestampMs,
-    ) -> BTreeSet<TimestampMs> {
-        let mut older: BTreeSet<TimestampMs> = self.transfers.local_windows(shard).into_iter().collect();
-        for node in record.holders().filter(|node| **node != self.authority.me) {
-            // A node that does not answer is reported when it is compared with.
-            let theirs = self.transfers.remote_windows((shard, record.epoch), node).await;
-            older.extend(theirs.unwrap_or_default());
-        }
-        older.retain(|start| *start < latest);
-        older
     }
 
     /// Adds those of the windows that are over to the manifest: all nodes have these digests.
@@ -373,15 +384,19 @@ impl<'a> Comparison<'a> {
 
     /// Compares with another node, and copies its samples of the windows that differ.
     pub(crate) async fn with(&mut self, node: &NodeId) -> anyhow::Result<Difference> {
-        let theirs = self.transfers.remote_digests(self.shard, node, &self.windows).await;
-        let theirs = theirs.with_context(|| format!("cannot compare with {node}"))?;
-        let differing = differing_windows(&self.mine, &theirs.windows);
+        let differing = self.transfers.differing(self.shard, node, &self.windows, &self.mine).await;
+        let (differing, theirs) = differing.with_context(|| format!("cannot compare with {node}"))?;
         let compared = Difference { differs: !differing.is_empty(), is_lacking: theirs.is_lacking };
         if differing.is_empty() {
             return Ok(compared);
         }
         let windows = Windows { starts: differing.clone(), ..self.windows.clone() };
-        let times = self.differing_times(node, &windows).await?;
+        let has_days = differing.iter().any(|window| theirs.days.contains_key(&day_of(*window)));
+        let times = if has_days {
+            i64::MIN..self.windows.until.0
+        } else {
+            self.differing_times(node, &windows).await?
+        };
         let (progress, _) = watch::channel(Progress::default());
         let (_keep, cancel) = watch::channel(false);
         let pulled =

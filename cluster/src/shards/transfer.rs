@@ -9,17 +9,17 @@
 //! This module does not decide what is copied from where. It refuses what the source's fence refuses, and says
 //! why.
 
+mod digests;
 pub(crate) mod pace;
 pub(crate) mod source;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
-use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
+use saturn_model::{ShardId, TimestampMs};
 use saturn_proto::peer;
 use saturn_proto::peer::shard_frame::Part;
 use saturn_replication::{PeerError, ShardRefusal};
@@ -36,7 +36,9 @@ use crate::peers::wire;
 use crate::steps;
 use pace::{MovesRate, Pace};
 
-pub(crate) use source::hash_of;
+pub(crate) use digests::{
+    DayDigests, RemoteDigests, WindowDigests, Windows, day_of, differing_windows, windows_of_day,
+};
 
 /// Samples that are imported at once, by their weight: 32 MiB in columns.
 const IMPORT_SAMPLES: usize = 2 << 20;
@@ -50,17 +52,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// merge.
 const FRAME_LIMIT: Duration = Duration::from_secs(60);
 
-/// By first millisecond of a window: the SHA-256 of the digest of its samples. Windows without samples are left out.
-pub(crate) type WindowDigests = BTreeMap<TimestampMs, [u8; 32]>;
-
-/// What another node reports about its copy of a shard.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct RemoteDigests {
-    pub(crate) windows: WindowDigests,
-    /// Whether it may miss data that it had acknowledged.
-    pub(crate) is_lacking: bool,
-}
-
 /// Takes shards from other nodes.
 pub(crate) struct Transfers {
     peers: Arc<NodePeers>,
@@ -68,32 +59,6 @@ pub(crate) struct Transfers {
     received_bytes: Counter,
     received_samples: Counter,
     retries: Counter,
-}
-
-/// Of which samples digests are taken.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Windows {
-    /// First milliseconds of the windows; none: all that have samples.
-    pub(crate) starts: Vec<TimestampMs>,
-    /// Samples from here on do not count.
-    pub(crate) until: TimestampMs,
-    /// Length of the parts of a window that get a digest each; usually the whole window.
-    pub(crate) slice_ms: i64,
-    /// Whether to wait for the appends in progress, before and after. Then everything that counts is durable, and
-    /// no append that was admitted under an older record follows. Delays appends a little.
-    pub(crate) settled: bool,
-}
-
-impl Windows {
-    /// All samples.
-    pub(crate) fn all() -> Self {
-        Self::until(TimestampMs(i64::MAX))
-    }
-
-    /// All samples before a time.
-    pub(crate) fn until(until: TimestampMs) -> Self {
-        Self { starts: Vec::new(), until, slice_ms: WINDOW_MS, settled: false }
-    }
 }
 
 /// How far a pull has come.
@@ -260,12 +225,11 @@ impl Transfers {
             return Ok(Vec::new());
         }
         let windows = Windows { settled: true, ..Windows::all() };
-        let theirs = self.remote_digests((shard, epoch), source, &windows).await?.windows;
         let mine = self.local_digests(shard, &windows).await?;
-        let mut missing = differing_windows(&mine, &theirs);
+        let (mut missing, theirs) = self.differing((shard, epoch), source, &windows, &mine).await?;
         if missing.is_empty() {
             // Exemplars and metadata are not compared; they come with every window.
-            missing.extend(theirs.into_keys().next_back());
+            missing.extend(theirs.windows.into_keys().next_back());
         }
         Ok(missing)
     }
@@ -318,95 +282,6 @@ impl Transfers {
             }
         }
     }
-
-    /// The digests of a shard on another node, which must hold exactly this epoch; of all windows, or of some.
-    ///
-    /// # Errors
-    /// As [`Transfers::pull_shard`]; one attempt is made.
-    pub(crate) async fn remote_digests(
-        &self,
-        (shard, epoch): (ShardId, Epoch),
-        source: &NodeId,
-        windows: &Windows,
-    ) -> Result<RemoteDigests, TransferError> {
-        let broken = |last: String| TransferError::Broken { attempts: 1, last };
-        let mut client = self.peers.transfer_client(source).map_err(|e| broken(e.to_string()))?;
-        let request = peer::ShardDigestRequest {
-            cluster: self.peers.cluster_bytes(),
-            shard: Some(shard_message(shard, epoch)),
-            start_ms: windows.starts.iter().map(|window| window.0).collect(),
-            until_ms: windows.until.0,
-            settled: windows.settled,
-            slice_ms: windows.slice_ms,
-        };
-        let reply = client.shard_digest(request).await.map_err(|status| match Ended::from(&status) {
-            Ended::Final(error) => error,
-            Ended::Broken(_) | Ended::Importer => broken(wire::peer_error(&status).to_string()),
-        })?;
-        let reply = reply.into_inner();
-        if let Some(refusal) = reply.refusal {
-            return Err(wire::refusal_from(refusal).map_err(|e| broken(e.to_string()))?.into());
-        }
-        let digest = |window: peer::WindowDigest| {
-            let hash: [u8; 32] = window.sha256[..].try_into().ok()?;
-            Some((TimestampMs(window.start_ms), hash))
-        };
-        let windows: Option<WindowDigests> = reply.windows.into_iter().map(digest).collect();
-        let windows =
-            windows.ok_or_else(|| broken("a digest in the answer is not 32 bytes long".to_owned()))?;
-        Ok(RemoteDigests { windows, is_lacking: reply.lacking })
-    }
-
-    /// The windows of which another node, which must hold exactly this epoch, may have samples on disk.
-    ///
-    /// # Errors
-    /// As [`Transfers::pull_shard`]; one attempt is made.
-    pub(crate) async fn remote_windows(
-        &self,
-        (shard, epoch): (ShardId, Epoch),
-        source: &NodeId,
-    ) -> Result<Vec<TimestampMs>, TransferError> {
-        let broken = |last: String| TransferError::Broken { attempts: 1, last };
-        let mut client = self.peers.transfer_client(source).map_err(|e| broken(e.to_string()))?;
-        let request = peer::ListWindowsRequest {
-            cluster: self.peers.cluster_bytes(),
-            shard: Some(shard_message(shard, epoch)),
-        };
-        let reply = client.list_windows(request).await;
-        let reply = reply.map_err(|status| broken(wire::peer_error(&status).to_string()))?.into_inner();
-        match reply.refusal {
-            Some(refusal) => Err(wire::refusal_from(refusal).map_err(|e| broken(e.to_string()))?.into()),
-            None => Ok(reply.start_ms.into_iter().map(TimestampMs).collect()),
-        }
-    }
-
-    /// The windows of which this node may have samples on disk.
-    pub(crate) fn local_windows(&self, shard: ShardId) -> Vec<TimestampMs> {
-        self.peers.replica.engine.windows_on_disk(shard)
-    }
-
-    /// The digests of a shard on this node; of all windows, or of some. Off the async threads.
-    ///
-    /// # Errors
-    /// `Storage`: `Corrupt` if stored data is damaged, `Invalid` if no window begins at one of the times.
-    pub(crate) async fn local_digests(
-        &self,
-        shard: ShardId,
-        windows: &Windows,
-    ) -> Result<WindowDigests, TransferError> {
-        let (replica, windows) = (self.peers.replica.clone(), windows.clone());
-        let digests = tokio::task::spawn_blocking(move || source::digests(&replica, shard, &windows)).await;
-        Ok(digests.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?)
-    }
-}
-
-/// The windows in which two replicas differ.
-pub(crate) fn differing_windows(a: &WindowDigests, b: &WindowDigests) -> Vec<TimestampMs> {
-    let mut windows: Vec<TimestampMs> = a.keys().chain(b.keys()).copied().collect();
-    windows.sort_unstable();
-    windows.dedup();
-    windows.retain(|window| a.get(window) != b.get(window));
-    windows
 }
 
 /// Returns when the pull is cancelled; never if the sender is gone.

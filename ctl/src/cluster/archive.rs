@@ -22,7 +22,7 @@ use crate::terminal::progress::Progress;
 use crate::terminal::table::{counted, layout};
 use crate::time::{Time, duration, now_ms, rfc3339};
 
-const STATUS: &str = "/api/v1/status/archive";
+pub(super) const STATUS: &str = "/api/v1/status/archive";
 /// Time between two looks at a restore.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 const DAY_MS: i64 = 86_400_000;
@@ -33,7 +33,11 @@ pub(crate) enum ArchiveCommand {
     /// Show what the archive has, and what waits to be archived.
     Status,
     /// Archive now what would be archived within the next minutes, and wait until it is: before an upgrade, say.
-    Save,
+    Save {
+        /// Replace objects that the store has lost or damaged by what the nodes still have, even if that is less.
+        #[arg(long)]
+        accept_loss: bool,
+    },
     /// Read everything in an archive and compare it with its checksums. No cluster is needed.
     #[command(after_help = "\
 Example:
@@ -81,6 +85,12 @@ pub(crate) struct Back {
     /// As it was at the end of this day, or at this time; at most seven days ago. Without it, the latest.
     #[arg(long, value_name = "TIME", value_parser = day_or_time, allow_hyphen_values = true)]
     at: Option<Time>,
+    /// For a drill: never write to the archive, so that its cluster keeps it, and leave out the notification settings.
+    #[arg(long, conflicts_with = "with_settings")]
+    read_only: bool,
+    /// In the cluster that owns the archive, also replace rules, silences and dashboards, and bring back tenant settings and keys.
+    #[arg(long)]
+    with_settings: bool,
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
@@ -98,11 +108,13 @@ pub(crate) async fn run(api: &Api, command: &ArchiveCommand, output: Output) -> 
     match command {
         ArchiveCommand::Status => {
             let report: ArchiveReport = api.report(STATUS).await?;
-            let has_failed = report.nodes.iter().any(|node| node.error.is_some());
+            let has_failed = report.nodes.iter().any(|node| {
+                node.error.is_some() || node.restore.as_ref().is_some_and(|restore| restore.error.is_some())
+            });
             output.print(&report, describe)?;
             Ok(if has_failed { Exit::Problem } else { Exit::Success })
         }
-        ArchiveCommand::Save => save(api, output).await,
+        ArchiveCommand::Save { accept_loss } => save(api, *accept_loss, output).await,
         ArchiveCommand::Verify(args) => verify(api, args, output).await,
         ArchiveCommand::Restore(Restore { samples, back }) => restore(api, *samples, back, output).await,
         ArchiveCommand::Attach(back) => restore(api, Duration::ZERO, back, output).await,
@@ -136,6 +148,13 @@ fn describe(report: &ArchiveReport) -> String {
     };
     let rows: Vec<Vec<String>> = report.nodes.iter().map(row).collect();
     text += &format!("\n{}", layout(&["NODE", "SHARDS", "WAITING", "UP TO DATE", "ERROR"], &rows));
+    let pending = report.nodes.iter().flat_map(|node| &node.pending);
+    let pending: Vec<Vec<String>> = pending
+        .map(|object| vec![object.shard.to_string(), object.key.clone(), object.reason.clone()])
+        .collect();
+    if !pending.is_empty() {
+        text += &format!("\n{}", layout(&["SHARD", "PENDING", "REASON"], &pending));
+    }
     for node in &report.nodes {
         let Some(restore) = &node.restore else { continue };
         let state = match (&restore.error, restore.is_running) {
@@ -163,8 +182,9 @@ fn size(bytes: u64) -> String {
     }
 }
 
-async fn save(api: &Api, output: Output) -> anyhow::Result<Exit> {
-    let before: ArchiveReport = api.operate("/api/v1/admin/archive/save", &[]).await?;
+async fn save(api: &Api, accept_loss: bool, output: Output) -> anyhow::Result<Exit> {
+    let before: ArchiveReport =
+        api.operate("/api/v1/admin/archive/save", &[("accept_loss", accept_loss.to_string())]).await?;
     // A round that has begun already may lack something.
     let is_done = |node: &ArchiveNodeReport| {
         let before = before.nodes.iter().find(|before| before.node == node.node);
@@ -196,9 +216,13 @@ async fn restore(api: &Api, samples: Duration, args: &Back, output: Output) -> a
         return Ok(Exit::Refused);
     }
     let mut parameters = vec![("samples", format!("{}ms", samples.as_millis()))];
+    parameters.extend([
+        ("read_only", args.read_only.to_string()),
+        ("with_settings", args.with_settings.to_string()),
+    ]);
     parameters.extend(at_ms.map(|at_ms| ("time", format!("{}", at_ms as f64 / 1000.0))));
     api.operate::<()>("/api/v1/admin/archive/restore", &parameters).await?;
-    let mut progress = Progress::start();
+    let (nodes, mut progress) = (report.nodes.len(), Progress::start());
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let report: ArchiveReport = api.report(STATUS).await?;
@@ -215,7 +239,12 @@ async fn restore(api: &Api, samples: Duration, args: &Back, output: Output) -> a
             continue;
         }
         progress.clear();
-        let has_failed = restores.iter().any(|restore| restore.error.is_some());
+        if restores.len() < nodes {
+            tell(
+                "A node stopped during the restore. It continues when it starts again: see `saturnctl archive status`.\n",
+            );
+        }
+        let has_failed = restores.len() < nodes || restores.iter().any(|restore| restore.error.is_some());
         output.print(&report, describe)?;
         return Ok(if has_failed { Exit::Failure } else { Exit::Success });
     }

@@ -4,11 +4,11 @@
 
 use std::time::{Duration, Instant};
 
-use saturn_proto::report::{MemberReport, NodeReport, RingReport};
+use saturn_proto::report::{ArchiveNodeReport, ArchiveReport, MemberReport, NodeReport, RingReport};
 use serde::Serialize;
 
 use crate::api::Api;
-use crate::cluster::ring;
+use crate::cluster::{archive, ring};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::terminal::table::layout;
@@ -52,9 +52,35 @@ pub(crate) async fn run(api: &Api, output: Output) -> anyhow::Result<Exit> {
         findings.extend(examine(api, member, &report.members).await);
     }
     findings.push(replication(&report));
+    // A cluster without an archive answers with an error.
+    if let Ok(archive) = api.report::<ArchiveReport>(archive::STATUS).await {
+        findings.extend(archive.nodes.iter().flat_map(archive_findings));
+    }
     output.print(&findings, |findings| describe(findings))?;
     let is_broken = findings.iter().any(|finding| finding.verdict == Verdict::Fail);
     Ok(if is_broken { Exit::Problem } else { Exit::Success })
+}
+
+/// What a node reports of the archive: lost objects, failed uploads, and a restore that is not done.
+fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
+    let verdict =
+        if node.pending.iter().any(|object| object.is_loss) { Verdict::Fail } else { Verdict::Warn };
+    let upload = node
+        .error
+        .iter()
+        .map(|error| finding(verdict, &node.node, "archive", format!("is not up to date: {error}")));
+    let restore = node.restore.iter().filter_map(|restore| match &restore.error {
+        Some(error) => Some(finding(Verdict::Fail, &node.node, "restore", format!("failed: {error}"))),
+        None => restore.is_running.then(|| {
+            finding(
+                Verdict::Warn,
+                &node.node,
+                "restore",
+                format!("has done {} of {} objects", restore.done, restore.objects),
+            )
+        }),
+    });
+    upload.chain(restore).collect()
 }
 
 async fn examine(api: &Api, member: &MemberReport, members: &[MemberReport]) -> Vec<Finding> {

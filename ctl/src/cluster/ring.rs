@@ -1,6 +1,7 @@
 //! `saturnctl ring`: the members of the cluster, and which shards they hold.
 
 mod changes;
+mod recover;
 mod status;
 mod waiting;
 
@@ -95,6 +96,18 @@ are missing, it waits, and its log says for what: saturnctl ring replace NODE NO
         #[command(flatten)]
         how: How,
     },
+    /// Form a new cluster from the surviving nodes after a majority of the disks is lost for good.
+    #[command(after_help = "\
+The survivors keep their samples, rules, silences, dashboards, tenants and keys. The command first
+says what may be missing. If one of the lost nodes can still start with its data, start it instead.")]
+    Recover {
+        /// Only show the survivors, the lost nodes, and what may be missing.
+        #[arg(long, conflicts_with = "yes")]
+        dry_run: bool,
+        /// Do not ask for confirmation. Needed where there is no terminal.
+        #[arg(long)]
+        yes: bool,
+    },
     /// Pause or resume the moving of shards between nodes.
     #[command(group = ArgGroup::new("action").required(true).args(["pause", "resume"]))]
     Rebalance {
@@ -160,6 +173,7 @@ pub(crate) async fn run(api: &Api, command: RingCommand, output: Output) -> anyh
         RingCommand::Status { watch: false } => return status::show(api, output).await,
         RingCommand::Status { watch: true } => return status::watch(api, output).await,
         RingCommand::Owners { series, tenant } => return owners(api, series, &tenant, output).await,
+        RingCommand::Recover { dry_run, yes } => return recover::run(api, dry_run, yes, output).await,
         RingCommand::History => return history(api, output).await,
         RingCommand::Plan { change } => {
             return changes::show_plan(api, change.map(Change::from), output).await;

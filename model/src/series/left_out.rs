@@ -117,6 +117,13 @@ impl Resolutions {
         others.iter().for_each(|resolution| self.add(resolution));
     }
 
+    /// Removes those that end before a time.
+    pub(super) fn forget_before(&mut self, time: i64) {
+        let later = self.iter().filter(|resolution| time <= resolution.until_ms);
+        *self = Self::NONE;
+        later.for_each(|resolution| self.add(resolution));
+    }
+
     /// Whether nothing of `others` is coarser, or of later times.
     pub fn cover(&self, others: &Self) -> bool {
         let mut joined = *self;
@@ -126,7 +133,10 @@ impl Resolutions {
 
     /// The length of the downsampling period around a time, in milliseconds. `None` if there are raw samples.
     pub fn period_at(&self, time: i64) -> Option<i64> {
-        self.iter().filter(|resolution| time <= resolution.until_ms).map(|resolution| resolution.period_ms).max()
+        self.iter()
+            .filter(|resolution| time <= resolution.until_ms)
+            .map(|resolution| resolution.period_ms)
+            .max()
     }
 
     /// The last period boundary up to this time, or the time itself if there are raw samples.
@@ -136,7 +146,8 @@ impl Resolutions {
 
     /// The first period boundary from this time on, or the time itself if there are raw samples.
     pub fn ceil(&self, time: i64) -> i64 {
-        self.period_at(time).map_or(time, |period| time.saturating_add((period - time.rem_euclid(period)) % period))
+        self.period_at(time)
+            .map_or(time, |period| time.saturating_add((period - time.rem_euclid(period)) % period))
     }
 }
 
@@ -230,18 +241,6 @@ impl LeftOut {
         joined.resolutions.join(&other.resolutions);
         joined.unread = self.unread.join(other.unread);
         joined
-    }
-
-    /// Describes a series that came of copies that differ. `copies` are what was left out of each, and how many samples it had, `len` are
-    /// there now. A copy that had all of them knows best.
-    pub(super) fn settle(&mut self, copies: [(&Self, usize); 2], len: usize) {
-        if !self.differs {
-            return;
-        }
-        match copies.into_iter().filter(|(_, had)| *had == len).min_by_key(|(copy, _)| copy.reach()) {
-            Some((best, _)) => *self = Self { differs: true, ..best.clone() },
-            None => (self.counts, self.figures) = (Vec::new(), Vec::new()),
-        }
     }
 }
 

@@ -51,6 +51,8 @@ pub(super) enum Ask {
     Lead(u16),
     /// Any node: what it does for the archive; whether it shall bring that up to date now.
     Archive(bool),
+    /// Any node: to archive now, and to replace lost objects by what the nodes have.
+    AcceptArchiveLoss,
     /// Any node: to restore its shards from the archive.
     Restore(Order),
     /// Any node: to leave old samples to the archive early.
@@ -66,6 +68,11 @@ impl Ask {
 /// Asks any node what it does for the archive; to bring it up to date, if that is wanted.
 pub(crate) fn about_archive(is_wanted: bool) -> Bytes {
     Ask::Archive(is_wanted).json()
+}
+
+/// Asks any node to archive now, and to replace lost objects by what the nodes have.
+pub(crate) fn accept_archive_loss() -> Bytes {
+    Ask::AcceptArchiveLoss.json()
 }
 
 /// Asks any node to restore its shards from the archive.
@@ -221,19 +228,21 @@ impl Alerting {
             Ask::Archive(is_wanted) => {
                 let archiving = self.archiving()?;
                 if is_wanted {
-                    archiving.hurry();
+                    archiving.hurry(false);
                 }
                 json(&archiving.report_of_node())
+            }
+            Ask::AcceptArchiveLoss => {
+                self.archiving()?.hurry(true);
+                json(&self.archiving()?.report_of_node())
             }
             Ask::Release(release) => {
                 self.archiving()?.release(&release);
                 json(&())
             }
             Ask::Restore(order) => {
-                let (serving, alerting) = (self.now.serving().map_err(|e| e.to_string())?, Arc::clone(self));
-                // Whoever works with the shard reads its rows again.
-                let renewed = move |shard| alerting.owned.leave(shard);
-                json(&self.archiving()?.begin_restore(serving, order, renewed)?)
+                let serving = self.now.serving().map_err(|e| e.to_string())?;
+                json(&self.archiving()?.begin_restore(serving, order)?)
             }
         };
         Ok(answer)

@@ -18,6 +18,10 @@ pub(super) struct ArchiveMetrics {
     pub(super) released_days: Counter,
     /// Days and windows that are to be archived.
     pub(super) waiting: Gauge,
+    /// Days and windows that the store has lost, and that the nodes cannot replace.
+    pub(super) lost: Gauge,
+    /// Whether a restore is unfinished.
+    pub(super) restoring: Gauge,
     /// When everything was archived last.
     pub(super) done: Gauge<f64, AtomicU64>,
 }
@@ -50,6 +54,16 @@ impl ArchiveMetrics {
             "saturn_archive_waiting_objects",
             "Days and 2 h windows that are to be archived by this node",
             metrics.waiting.clone(),
+        );
+        registry.register(
+            "saturn_archive_lost_objects",
+            "Objects that the store has lost or damaged, and whose samples the nodes no longer have",
+            metrics.lost.clone(),
+        );
+        registry.register(
+            "saturn_archive_restoring",
+            "1 while this node has not finished a restore from the archive",
+            metrics.restoring.clone(),
         );
         registry.register_with_unit(
             "saturn_archive_done_timestamp",

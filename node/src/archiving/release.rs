@@ -4,12 +4,12 @@
 
 use std::time::{Duration, Instant};
 
+use saturn_archive::{DAY_MS, Span};
 use saturn_model::{ShardId, TimestampMs};
 use saturn_storage::Archive as _;
 use serde::{Deserialize, Serialize};
 
 use super::Archiving;
-use super::stored::{DAY_MS, Span};
 use crate::life::Serving;
 
 /// Time between two releases: retention has freed the space of one before the next is asked for.
@@ -35,9 +35,9 @@ impl Archiving {
         let shards = serving.cluster.held_shards().ok()?;
         let next_day = |shard: &ShardId| {
             let whole_from = |from| serving.engine.first_whole_day(*shard, from);
-            let first = whole_from(self.shelf.release_before(*shard));
+            let first = whole_from(self.view.release_before(*shard));
             let mut days = std::iter::successors(first, |day| whole_from(Span::day(day.0).end));
-            days.find(|day| self.shelf.revision(*shard, *day).is_some())
+            days.find(|day| self.view.has_day(*shard, *day))
         };
         let day = Span::day(shards.iter().filter_map(next_day).min()?.0);
         if day.end.0 > self.clock.retention_ms() - YOUNG_MS {
@@ -55,7 +55,7 @@ impl Archiving {
 
     /// Does what a member has asked for.
     pub(crate) fn release(&self, release: &Release) {
-        release.shards.iter().for_each(|shard| self.shelf.release(*shard, release.before));
+        release.shards.iter().for_each(|shard| self.view.release(*shard, release.before));
         if let Ok(serving) = self.now.serving() {
             serving.engine.look_at_retention();
         }

@@ -1,27 +1,26 @@
 //! Brings back what the archive has: into a new cluster all of it, into the one that wrote it the samples only.
 //!
-//! Each node fetches the samples of its own shards, and the leader of a shard's Raft group writes the group's rows. Doing it again changes nothing that is
-//! there already, so a restore that broke off is repeated.
+//! Each node fetches the samples of its own shards, and the leader of a shard's Raft group writes the group's rows. A node keeps the order
+//! and its progress in `restore.json` until it is done, so a restore continues after a restart or an outage of the store.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
-use saturn_archive::ArchiveError;
-use saturn_cluster::{ClusterSettings, Lead, Row};
-use saturn_model::ShardId;
+use anyhow::{Context as _, Result, bail, ensure};
+use saturn_archive::restore::{self, Catalogue};
+use saturn_archive::{ArchiveError, PREFIX, StateRow};
+use saturn_cluster::{ClusterSettings, Lead, Row, replace_file};
+use saturn_model::{ShardId, TimestampMs};
 use saturn_proto::report::RestoreReport;
-use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject};
-use saturn_storage::{ArchivedRow, Engine, ExportChunk, KeyValue, StorageError};
+use saturn_ring::ArchiveIndex;
 use serde::{Deserialize, Serialize};
 
-use super::Archiving;
-use super::shelf::{of_kind, summary, text};
-use super::stored::{CLUSTER, ROWS, Span, catalogue_at, listed, replace, revision_of};
+use super::{Archiving, group};
 use crate::life::Serving;
 
-/// The row that says that a group has its rows back.
+/// The row with the token of the last order that has changed a group's rows.
 const RESTORED: &str = "archive/restored";
 /// Bytes of rows that are written at once.
 const ROWS_BYTES: usize = 512 << 10;
@@ -29,33 +28,77 @@ const ROWS_BYTES: usize = 512 << 10;
 const ROWS_WITHIN: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
+/// What an operator asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wish {
+    /// As of when; `None`: the latest.
+    pub(crate) at_ms: Option<i64>,
+    /// How old the raw samples may be that come back.
+    pub(crate) samples: Duration,
+    /// Whether the archive stays that of its cluster.
+    pub(crate) is_read_only: bool,
+    /// Whether the cluster that owns the archive also gets back its settings, rules and dashboards.
+    pub(crate) with_settings: bool,
+}
+
+/// What a restore does with the rows of the shards' Raft groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum RowsAction {
+    /// A new cluster gets all of them, with the index of the archive.
+    TakeOver,
+    /// The same without notification settings, so that a drill pages nobody.
+    Drill,
+    /// All but the index are replaced.
+    Replace,
+    /// They stay. The index continues after the catalogues that another cluster has written.
+    TakeBack,
+    /// A recovered cluster keeps its rows. Where the archive is ahead of the surviving replicas, the group gets the archive's index.
+    Continue,
+}
+
 /// What all members are asked to restore.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Order {
     /// As of when; `None`: the latest.
     at_ms: Option<i64>,
-    /// Of older days only a few samples come back. The others are read in the archive.
+    /// Of older days only downsampled data comes back. Their raw samples are read in the archive.
     samples_from_ms: i64,
-    /// Names the takeover of the archive: each group gets its rows back once for it. `None`: this cluster began the archive.
+    /// Names a takeover of the archive: each group gets its rows back once for it.
     token: Option<String>,
+    /// Another action than a takeover, and its token.
+    #[serde(default)]
+    other: Option<(RowsAction, String)>,
+    /// Whether the cluster lacks the samples until they are restored, so that queries must warn.
+    #[serde(default)]
+    is_needed: bool,
+}
+
+impl Order {
+    fn rows(&self) -> Option<(RowsAction, &str)> {
+        let other = self.other.as_ref().map(|(action, token)| (*action, token.as_str()));
+        other.or(self.token.as_deref().map(|token| (RowsAction::TakeOver, token)))
+    }
+}
+
+/// The content of `restore.json`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Unfinished {
+    order: Order,
+    /// Everything that begins at this time or later is restored.
+    done_from_ms: i64,
+    /// Objects that the store has lost.
+    lost: Vec<String>,
 }
 
 impl Archiving {
     /// Prepares the archive and the cluster, and says what all members have to do.
-    pub(crate) async fn order_restore(
-        &self,
-        serving: &Serving,
-        at_ms: Option<i64>,
-        samples: Duration,
-    ) -> anyhow::Result<Order> {
-        let own = serving.cluster.settings()?;
-        let (_, index) = self.latest(ShardId(0), at_ms).await?;
-        let stored = index.objects.get(CLUSTER).context(match at_ms {
+    pub(crate) async fn order_restore(&self, serving: &Serving, wish: Wish) -> Result<Order> {
+        let (own, at_ms) = (serving.cluster.settings()?, wish.at_ms);
+        let stored = Catalogue::read(&self.view, ShardId(0), at_ms).await?.settings(&self.view).await?;
+        let settings: ClusterSettings = serde_json::from_slice(&stored.context(match at_ms {
             Some(_) => "the archive has no state of that time: name a later one with --at",
             None => "the archive is empty: check --archive.url",
-        })?;
-        let settings: ClusterSettings =
-            serde_json::from_slice(&self.shelf.reader.bucket().read(&stored.name).await?)?;
+        })?)?;
         if settings.shards != own.shards {
             bail!(
                 "the archive is of a cluster with {} shards, and this one has {}: form a new cluster with --cluster.shards {}",
@@ -65,60 +108,102 @@ impl Archiving {
             );
         }
         let (mut owner, is_own) = self.owner(own.cluster).await?;
-        if !is_own {
-            // In this order, a restore that breaks off here begins anew.
+        let is_recovered = serving.cluster.former_cluster() == Some(settings.cluster);
+        let has_written = is_recovered || self.was_owner(own.cluster).await?;
+        ensure!(
+            !(wish.is_read_only && has_written),
+            "--read-only is for another cluster than the one that wrote the archive"
+        );
+        let action = match (has_written, is_own) {
+            _ if is_recovered => Some(RowsAction::Continue),
+            (false, _) if wish.is_read_only => Some(RowsAction::Drill),
+            (false, _) => None,
+            (true, false) => Some(RowsAction::TakeBack),
+            (true, true) => wish.with_settings.then_some(RowsAction::Replace),
+        };
+        if !has_written || action == Some(RowsAction::Replace) {
             serving.cluster.take_settings(&settings).await?;
+        }
+        // After the settings, so that a restore that breaks off in between begins anew.
+        if !is_own && !wish.is_read_only {
             owner += 1;
             self.own(own.cluster, owner).await?;
         }
-        let samples_ms = i64::try_from(samples.as_millis()).unwrap_or(i64::MAX);
-        let samples_from_ms = self.clock.now_ms().saturating_sub(samples_ms);
-        let token = (owner > 1).then(|| owner.to_string());
-        Ok(Order { at_ms, samples_from_ms, token })
+        let samples_ms = i64::try_from(wish.samples.as_millis()).unwrap_or(i64::MAX);
+        // A takeover may have ended before all groups had their rows. The others ignore this.
+        let token = (action.is_none() && owner > 1).then(|| owner.to_string());
+        let other = action.map(|action| (action, uuid::Uuid::new_v4().to_string()));
+        Ok(Order {
+            at_ms,
+            samples_from_ms: self.clock.now_ms().saturating_sub(samples_ms),
+            token,
+            other,
+            is_needed: !has_written,
+        })
     }
 
-    /// The latest catalogue of a shard at some time, and the highest revision that there is.
-    async fn latest(&self, shard: ShardId, at_ms: Option<i64>) -> anyhow::Result<(u64, ArchiveIndex)> {
-        let bucket = self.shelf.reader.bucket();
-        let all = bucket.list(&ArchiveCatalogue::folder(shard)).await?;
-        let highest = all.iter().filter_map(|found| revision_of(&found.name)).max().unwrap_or(0);
-        let Some(then) = catalogue_at(&all, shard, at_ms.unwrap_or(i64::MAX)) else {
-            return Ok((highest, ArchiveIndex::default()));
-        };
-        let catalogue: ArchiveCatalogue = serde_json::from_slice(&bucket.read(then).await?)?;
-        Ok((highest, catalogue.index))
+    /// `hook` hears of the shards whose rows a restore has changed.
+    pub(crate) fn on_rows_restored(&self, hook: impl Fn(ShardId) + Send + Sync + 'static) {
+        let _ = self.rows_restored.set(Box::new(hook));
     }
 
-    /// Restores this node's shards in the background. `renewed` hears of shards whose rows have changed.
+    /// Restores this node's shards in the background. The order replaces an unfinished one.
     pub(crate) fn begin_restore(
         self: &Arc<Self>,
         serving: Arc<Serving>,
-        order: Order,
-        renewed: impl Fn(ShardId) + Send + Sync + 'static,
+        mut order: Order,
     ) -> Result<(), String> {
+        order.is_needed |= self.unfinished().is_some_and(|before| before.order.is_needed);
+        self.start_restore(serving, Unfinished { order, done_from_ms: i64::MAX, lost: Vec::new() })
+    }
+
+    /// Continues a restore that a restart or an error has interrupted.
+    pub(super) fn resume_restore(self: &Arc<Self>, serving: &Arc<Serving>) {
+        let is_running = self.progress.lock().restore.as_ref().is_some_and(|restore| restore.is_running);
+        if !is_running && let Some(unfinished) = self.unfinished() {
+            let _ = self.start_restore(Arc::clone(serving), unfinished);
+        }
+    }
+
+    fn unfinished(&self) -> Option<Unfinished> {
+        serde_json::from_slice(&std::fs::read(&self.restore_file).ok()?).ok()
+    }
+
+    /// Stores the progress, and has queries warn of what is missing.
+    fn note_progress(&self, serving: &Serving, unfinished: &Unfinished) -> Result<()> {
+        if unfinished.order.is_needed {
+            serving.cluster.note_restoring(TimestampMs(unfinished.done_from_ms.min(self.clock.now_ms())));
+        }
+        self.metrics.restoring.set(1);
+        replace_file(&self.restore_file, &serde_json::to_vec(unfinished)?)
+    }
+
+    fn start_restore(self: &Arc<Self>, serving: Arc<Serving>, unfinished: Unfinished) -> Result<(), String> {
         {
             let mut progress = self.progress.lock();
             if progress.restore.as_ref().is_some_and(|restore| restore.is_running) {
                 return Err("this node is restoring already: see `saturnctl archive status`".into());
             }
+            self.note_progress(&serving, &unfinished).map_err(|error| format!("{error:#}"))?;
             progress.restore = Some(RestoreReport { is_running: true, ..RestoreReport::default() });
         }
         let archiving = Arc::clone(self);
         saturn_cluster::tasks::spawn("restore from the archive", async move {
-            let restored = archiving.restore(&serving, &order, &renewed).await;
-            let mut progress = archiving.progress.lock();
-            let report = progress.restore.get_or_insert_default();
-            report.is_running = false;
-            match restored {
-                Ok(()) => {
-                    tracing::info!(samples = report.samples, "restored this node's shards from the archive")
+            let restored = archiving.restore(&serving, unfinished).await;
+            archiving.report(|report| {
+                report.is_running = false;
+                match restored {
+                    Ok(()) => tracing::info!(
+                        samples = report.samples,
+                        "restored this node's shards from the archive"
+                    ),
+                    Err(error) => {
+                        let error = format!("{error:#}");
+                        tracing::error!(error, "the restore from the archive failed");
+                        report.error = Some(error);
+                    }
                 }
-                Err(error) => {
-                    let error = format!("{error:#}");
-                    tracing::error!(error, "the restore from the archive failed; repeat it");
-                    report.error = Some(error);
-                }
-            }
+            });
         });
         Ok(())
     }
@@ -127,41 +212,80 @@ impl Archiving {
         change(self.progress.lock().restore.get_or_insert_default());
     }
 
-    async fn restore(
+    async fn restore(&self, serving: &Serving, mut unfinished: Unfinished) -> Result<()> {
+        let continued = "it continues by itself";
+        let (shards, order) = (serving.cluster.held_shards()?, unfinished.order.clone());
+        if let Some(rows) = order.rows() {
+            let restoring =
+                tokio::time::timeout(ROWS_WITHIN, self.restore_rows(serving, (order.at_ms, rows), &shards));
+            restoring
+                .await
+                .context("the Raft groups of some shards have no leader")
+                .flatten()
+                .context(continued)?;
+        }
+        if order.rows().is_none_or(|(action, _)| action != RowsAction::TakeBack) {
+            self.restore_samples(serving, &shards, &mut unfinished).await.context(continued)?;
+        }
+        std::fs::remove_file(&self.restore_file)
+            .with_context(|| format!("cannot remove {}", self.restore_file.display()))?;
+        self.metrics.restoring.set(0);
+        if order.is_needed {
+            serving.cluster.note_restored().await;
+        }
+        match &unfinished.lost[..] {
+            [] => Ok(()),
+            [first, ..] => bail!(
+                "everything is restored but for {} lost or damaged objects: {first}",
+                unfinished.lost.len()
+            ),
+        }
+    }
+
+    async fn restore_samples(
         &self,
         serving: &Serving,
-        order: &Order,
-        renewed: &(impl Fn(ShardId) + Sync),
-    ) -> anyhow::Result<()> {
-        let shards = serving.cluster.held_shards()?;
-        if let Some(token) = &order.token {
-            let rows = self.restore_rows(serving, (order.at_ms, token), &shards, renewed);
-            tokio::time::timeout(ROWS_WITHIN, rows)
-                .await
-                .context("the Raft groups of some shards have no leader")??;
-            // Queries must find the old days as soon as the restore is done.
-            self.shelf.refresh(&serving.cluster);
-        }
-        let mut all = Vec::new();
+        shards: &[ShardId],
+        unfinished: &mut Unfinished,
+    ) -> Result<()> {
+        // Queries must find the old days as soon as they are restored.
+        self.refresh(serving);
+        let (mut earlier, mut all) = (BTreeMap::<ShardId, Arc<ArchiveIndex>>::new(), Vec::new());
         for shard in shards {
-            let (_, index) = self.latest(shard, order.at_ms).await?;
-            let objects = index.objects.into_iter();
-            all.extend(objects.filter_map(|(key, object)| Some((Span::of_key(&key)?, shard, object))));
+            if unfinished.order.at_ms.is_some() {
+                earlier.insert(
+                    *shard,
+                    Arc::new(Catalogue::read(&self.view, *shard, unfinished.order.at_ms).await?.index),
+                );
+            }
+            let index = earlier.get(shard).cloned().unwrap_or_else(|| self.view.index(*shard));
+            all.extend(restore::spans(&index).into_iter().map(|span| (Reverse(span), *shard)));
         }
         // What is new comes first.
-        all.sort_by_key(|(span, shard, _)| (std::cmp::Reverse(span.start), *shard));
+        all.sort_unstable();
         self.report(|report| report.objects = all.len() as u64);
-        for (span, shard, object) in all {
-            let samples = if span.is_day() && span.end.0 <= order.samples_from_ms {
-                self.restore_kept(&serving.engine, (shard, span), &object).await
-            } else {
-                self.restore_samples(&serving.engine, (shard, span), &object).await
-            };
-            let samples = samples.with_context(|| format!("cannot restore {}", object.name))?;
-            self.report(|report| {
-                report.done += 1;
-                report.samples += samples;
-            });
+        let raw_from = TimestampMs(unfinished.order.samples_from_ms);
+        for same_start in all.chunk_by(|a, b| a.0.0.start == b.0.0.start) {
+            let start = same_start[0].0.0.start.0;
+            if start >= unfinished.done_from_ms {
+                self.report(|report| report.done += same_start.len() as u64);
+                continue;
+            }
+            // A deletion since the restore began must stay in force.
+            self.refresh(serving);
+            for (Reverse(span), shard) in same_start {
+                let index = earlier.get(shard).cloned().unwrap_or_else(|| self.view.index(*shard));
+                match restore::samples(&self.view, &serving.engine, (*shard, &index), *span, raw_from).await {
+                    Ok(samples) => self.report(|report| report.samples += samples),
+                    Err(error) if ArchiveError::is_lost_object(&error) => {
+                        unfinished.lost.push(format!("{error:#}"))
+                    }
+                    Err(error) => return Err(error),
+                }
+                self.report(|report| report.done += 1);
+            }
+            unfinished.done_from_ms = start;
+            self.note_progress(serving, unfinished)?;
         }
         Ok(())
     }
@@ -170,108 +294,91 @@ impl Archiving {
     async fn restore_rows(
         &self,
         serving: &Serving,
-        (at_ms, token): (Option<i64>, &str),
+        (at_ms, (action, token)): (Option<i64>, (RowsAction, &str)),
         shards: &[ShardId],
-        renewed: &(impl Fn(ShardId) + Sync),
-    ) -> anyhow::Result<()> {
+    ) -> Result<()> {
         let has_rows = |shard: ShardId| {
             let rows = serving.cluster.rows(shard, RESTORED).unwrap_or_default();
-            rows.iter().any(|(_, value)| value == token.as_bytes())
+            // A group is taken over once, whatever happened to it afterwards.
+            let was_taken_over =
+                action == RowsAction::TakeOver && rows.iter().any(|(_, value)| !value.starts_with(b"drill"));
+            was_taken_over || rows.iter().any(|(_, value)| value.ends_with(token.as_bytes()))
         };
         let mut missing: BTreeSet<ShardId> = shards.iter().copied().collect();
-        while !missing.is_empty() {
-            for lead in serving.cluster.leads().into_iter().filter(|lead| missing.contains(&lead.shard)) {
-                if has_rows(lead.shard) {
-                    continue;
-                }
-                self.write_rows(serving, lead, (at_ms, token)).await?;
-                renewed(lead.shard);
+        loop {
+            for lead in serving
+                .cluster
+                .leads()
+                .into_iter()
+                .filter(|lead| missing.contains(&lead.shard) && !has_rows(lead.shard))
+            {
+                let mut rows = self.rows_to_write(serving, lead.shard, (at_ms, action)).await?;
+                let value =
+                    if action == RowsAction::Drill { format!("drill {token}") } else { token.to_owned() };
+                rows.push(StateRow { key: RESTORED.into(), value: Some(value.into()) });
+                write_in_parts(serving, lead, rows).await?;
+                self.rows_restored.get().iter().for_each(|hook| hook(lead.shard));
             }
             missing.retain(|shard| !has_rows(*shard));
+            if missing.is_empty() {
+                return Ok(());
+            }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        Ok(())
     }
 
-    async fn write_rows(
+    async fn rows_to_write(
         &self,
         serving: &Serving,
-        lead: Lead,
-        (at_ms, token): (Option<i64>, &str),
-    ) -> anyhow::Result<()> {
-        let (highest, then) = self.latest(lead.shard, at_ms).await?;
-        let mut rows: Vec<Row> = Vec::new();
-        if let Some(object) = then.objects.get(ROWS) {
-            let stored = self.shelf.reader.bucket().read(&object.name).await?;
-            let stored: Vec<KeyValue> = postcard::from_bytes(&stored)?;
-            rows.extend(stored.into_iter().map(|(key, value)| Row { key, value: Some(value) }));
+        shard: ShardId,
+        (at_ms, action): (Option<i64>, RowsAction),
+    ) -> Result<Vec<StateRow>> {
+        let catalogue = Catalogue::read(&self.view, shard, at_ms).await?;
+        let own_rows = serving.cluster.rows(shard, PREFIX)?;
+        let own = saturn_archive::read_index(&own_rows);
+        if action == RowsAction::TakeBack || (action == RowsAction::Continue && !catalogue.is_ahead_of(&own))
+        {
+            return Ok(vec![catalogue.next_revision(own.revision())]);
         }
-        let mut index = ArchiveIndex::default();
-        for (key, object) in then.objects {
-            // This cluster counts its deletions from the beginning.
-            let object = ArchivedObject { deleted_through: 0, ..object };
-            rows.extend(replace(&mut index, (&key, Some(object)), 0));
-        }
-        // What comes now is later than all that was.
-        rows.push(listed(highest));
-        rows.push(Row { key: RESTORED.into(), value: Some(token.into()) });
-        let size = |row: &Row| row.key.len() + row.value.as_ref().map_or(0, Vec::len);
-        let (mut some, mut bytes) = (Vec::new(), 0);
-        for row in rows {
-            bytes += size(&row);
-            some.push(row);
-            if bytes >= ROWS_BYTES {
-                serving.cluster.write_rows(lead, std::mem::take(&mut some)).await?;
-                bytes = 0;
+        let mut rows = catalogue.rows(&self.view).await?;
+        let is_of_index = |key: &[u8]| key.starts_with(PREFIX.as_bytes());
+        match action {
+            RowsAction::Drill => {
+                rows.retain(|row| !(row.key.starts_with(b"desk/") && row.key.ends_with(b"/alertmanager")))
             }
-        }
-        Ok(serving.cluster.write_rows(lead, some).await?)
-    }
-
-    /// Restores only the downsampled data of a day. If its object has none, queries would not find the day, so the raw samples are restored.
-    async fn restore_kept(
-        &self,
-        engine: &Engine,
-        (shard, span): (ShardId, Span),
-        object: &ArchivedObject,
-    ) -> anyhow::Result<u64> {
-        let rows = self.shelf.rows_of(object, |all| of_kind(all, ArchivedRow::Kept)).await?;
-        if rows.is_empty() {
-            return self.restore_samples(engine, (shard, span), object).await;
-        }
-        let engine = engine.clone();
-        let import = move || {
-            let mut importer = engine.importer(shard, engine.deleted_through(shard))?;
-            let mut samples = 0;
-            for (_, row) in rows {
-                samples += importer.ingest(&[ExportChunk::from_bytes(&row)?])?.samples;
+            RowsAction::Replace => {
+                rows.retain(|row| !is_of_index(&row.key));
+                let restored: BTreeSet<Vec<u8>> = rows.iter().map(|row| row.key.clone()).collect();
+                let later = serving
+                    .cluster
+                    .rows(shard, "")?
+                    .into_iter()
+                    .filter(|(key, _)| !is_of_index(key) && !restored.contains(key));
+                rows.extend(later.map(|(key, _)| StateRow { key, value: None }));
             }
-            Ok::<_, StorageError>(samples)
-        };
-        Ok(tokio::task::spawn_blocking(import).await??)
+            RowsAction::Continue => {
+                // Only a shard without a surviving replica gets its rules and dashboards from the archive.
+                rows.retain(|row| own.revision() == 0 || is_of_index(&row.key));
+                let current: BTreeSet<Vec<u8>> =
+                    serving.cluster.rows(shard, "")?.into_iter().map(|(key, _)| key).collect();
+                rows.retain(|row| is_of_index(&row.key) || !current.contains(&row.key));
+                rows.splice(0..0, catalogue.superseded(&own));
+            }
+            RowsAction::TakeOver | RowsAction::TakeBack => {}
+        }
+        Ok(rows)
     }
+}
 
-    async fn restore_samples(
-        &self,
-        engine: &Engine,
-        (shard, span): (ShardId, Span),
-        object: &ArchivedObject,
-    ) -> anyhow::Result<u64> {
-        let names = self.shelf.rows_of(object, |all| of_kind(all, ArchivedRow::Names)).await?;
-        let names: Vec<Vec<u8>> = names.into_iter().map(|(_, row)| row).collect();
-        let directory = self.shelf.reader.directory(&object.name, Some(summary(object))).await?;
-        let (engine, shelf, name) = (engine.clone(), Arc::clone(&self.shelf), object.name.clone());
-        let import = move || {
-            let rows = of_kind(&directory, ArchivedRow::Page);
-            let rows = shelf.reader.blocking_rows(&name, &rows, shelf.runtime());
-            let invalid = |error: ArchiveError| StorageError::Invalid { reason: text(&error) };
-            let mut importer = engine.importer(shard, engine.deleted_through(shard))?;
-            importer.ingest_archived(
-                (span.start, span.end),
-                &names,
-                &mut rows.map(|row| row.map_err(invalid)),
-            )
-        };
-        Ok(tokio::task::spawn_blocking(import).await??.samples)
+async fn write_in_parts(serving: &Serving, lead: Lead, rows: Vec<StateRow>) -> Result<()> {
+    let (mut some, mut bytes): (Vec<Row>, _) = (Vec::new(), 0);
+    for row in rows {
+        bytes += row.key.len() + row.value.as_ref().map_or(0, Vec::len);
+        some.push(group::row(row));
+        if bytes >= ROWS_BYTES {
+            serving.cluster.write_rows(lead, std::mem::take(&mut some)).await?;
+            bytes = 0;
+        }
     }
+    Ok(serving.cluster.write_rows(lead, some).await?)
 }

@@ -84,12 +84,13 @@ impl Written {
 
     /// Removes the new series that the replicas refused.
     fn refuse(&mut self, refused: &RefusedNewSeries) {
-        let RefusedNewSeries { series, samples, example, reason, .. } = refused;
+        let RefusedNewSeries { series, samples, example, reason, limit } = refused;
         self.samples = self.samples.saturating_sub(*samples);
         self.rejects.series += series;
         self.rejects.samples += samples;
         let such_as = example.as_ref().map_or_else(String::new, |example| format!(", such as {example}"));
-        self.rejects.texts.push(format!("{series} new series{such_as}: {reason}"));
+        let new = if limit == RefusedNewSeries::DOWNSAMPLED { "" } else { "new " };
+        self.rejects.texts.push(format!("{series} {new}series{such_as}: {reason}"));
         self.rejects.named += series;
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
+use bytes::Bytes;
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
 
 use super::Operator;
@@ -11,7 +12,7 @@ use crate::alerting::questions;
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
-use crate::archiving::Archiving;
+use crate::archiving::{Archiving, Wish};
 
 /// How long samples come back as a whole, if nothing else is asked for.
 const SAMPLES_MS: i64 = 30 * 86_400_000;
@@ -23,18 +24,24 @@ fn archiving(operator: &Operator) -> Result<&Archiving, ApiError> {
 
 /// `GET /api/v1/status/archive`: what the archive has, and what each node does for it.
 pub(crate) async fn status(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    report(&operator, false).await
+    report(&operator, questions::about_archive(false)).await
 }
 
-/// `POST /api/v1/admin/archive/save`: brings the archive up to date. The answer does not wait for that.
-pub(crate) async fn save(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    report(&operator, true).await
+/// `POST /api/v1/admin/archive/save`: brings the archive up to date. The answer does not wait for that. With `accept_loss`, objects that
+/// the store has lost are replaced by what the nodes have.
+pub(crate) async fn save(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
+    let accepts_loss = params.get("accept_loss") == Some("true");
+    report(
+        &operator,
+        if accepts_loss { questions::accept_archive_loss() } else { questions::about_archive(true) },
+    )
+    .await
 }
 
-async fn report(operator: &Operator, is_wanted: bool) -> Result<Response, ApiError> {
+async fn report(operator: &Operator, question: Bytes) -> Result<Response, ApiError> {
     let (url, is_encrypted) = archiving(operator)?.place();
     let mut nodes = Vec::new();
-    for (node, answer) in operator.now.cluster()?.ask_members(questions::about_archive(is_wanted)).await? {
+    for (node, answer) in operator.now.cluster()?.ask_members(question).await? {
         let answer = answer.map_err(|refusal| refusal.to_string());
         let report = answer.and_then(|answer| {
             serde_json::from_slice::<ArchiveNodeReport>(&answer).map_err(|error| error.to_string())
@@ -56,7 +63,9 @@ pub(crate) async fn restore(State(operator): State<Operator>, params: Params) ->
     let at_ms = params.time("time")?.map(|time| time.0);
     let samples = params.duration_ms("samples")?.unwrap_or(SAMPLES_MS);
     let samples = Duration::from_millis(u64::try_from(samples).unwrap_or(0));
-    let order = archiving.order_restore(&serving, at_ms, samples).await;
+    let [is_read_only, with_settings] =
+        ["read_only", "with_settings"].map(|name| params.get(name) == Some("true"));
+    let order = archiving.order_restore(&serving, Wish { at_ms, samples, is_read_only, with_settings }).await;
     let order = order.map_err(|error| ApiError::unavailable(format!("cannot restore: {error:#}")))?;
     for (node, answer) in serving.cluster.ask_members(questions::restore(order)).await? {
         if let Err(refusal) = answer {

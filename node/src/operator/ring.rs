@@ -33,6 +33,20 @@ pub(crate) async fn change(
     Ok(success_of(&report, &Warnings::default()))
 }
 
+/// `POST /api/v1/admin/recover`: forms a new cluster from the surviving nodes. `lost` must name all other members, separated by commas.
+/// With `dry_run=true` it only answers with the plan.
+pub(crate) async fn recover(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
+    let cluster = operator.now.cluster()?;
+    if params.get("dry_run") == Some("true") {
+        return Ok(success_of(&cluster.plan_recovery().await?, &Warnings::default()));
+    }
+    let lost: Vec<&str> =
+        params.get("lost").unwrap_or_default().split(',').filter(|id| !id.is_empty()).collect();
+    let report = cluster.recover(&lost).await?;
+    tracing::warn!(?lost, "the operator formed a new cluster from the surviving nodes");
+    Ok(success_of(&report, &Warnings::default()))
+}
+
 /// `POST /api/v1/admin/repair`: compares this node's shards, or only `shard`, with the other replicas, and copies
 /// missing samples from them.
 pub(crate) async fn repair(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {

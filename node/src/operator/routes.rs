@@ -64,6 +64,7 @@ pub(crate) fn changes(operator: Operator) -> Router {
         .route("/api/v1/admin/keys", get(keys::list).post(keys::create))
         .route("/api/v1/admin/keys/{id}/{action}", post(keys::change))
         .route("/api/v1/admin/queries/{id}/kill", post(queries::kill))
+        .route("/api/v1/admin/recover", post(ring::recover))
         .route("/api/v1/admin/ring/{action}", post(ring::change))
         .route("/api/v1/admin/repair", post(ring::repair))
         .route("/api/v1/admin/archive/restore", post(archive::restore))

@@ -3,7 +3,8 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::http::header::WARNING;
+use axum::response::{IntoResponse as _, Response};
 use saturn_model::{Selection, TimestampMs};
 use saturn_storage::{Damage, Engine, StorageError};
 use serde_json::json;
@@ -19,7 +20,7 @@ pub(crate) async fn delete_series(
     State(operator): State<Operator>,
     Tenant(tenant): Tenant,
     params: Params,
-) -> Result<StatusCode, ApiError> {
+) -> Result<Response, ApiError> {
     let start = params.time("start")?.unwrap_or(TimestampMs(i64::MIN));
     let end = params.time("end")?.unwrap_or(TimestampMs(i64::MAX));
     if end < start {
@@ -32,7 +33,23 @@ pub(crate) async fn delete_series(
     let selection = |matchers| Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
     let selections: Vec<Selection> = selectors.into_iter().map(selection).collect();
     operator.now.cluster()?.delete_series(&selections).await?;
-    Ok(StatusCode::NO_CONTENT)
+    let warning = is_widened(&operator, start, end).then_some([(WARNING, WIDENED)]);
+    Ok((StatusCode::NO_CONTENT, warning, ()).into_response())
+}
+
+const WIDENED: &str = "299 saturn \"the range ends in a downsampled day; downsampled series lose whole periods of their finest resolution\"";
+
+/// Whether an end of a deletion cuts a period of a day that this node has downsampled.
+fn is_widened(operator: &Operator, start: TimestampMs, end: TimestampMs) -> bool {
+    const DAY_MS: i64 = 86_400_000;
+    let Ok(serving) = operator.now.serving() else { return false };
+    let cuts = [start.0.saturating_sub(1), end.0].into_iter().filter(|time| time % (DAY_MS / 4) != 0);
+    let days: Vec<i64> = cuts.map(|time| time.div_euclid(DAY_MS)).collect();
+    let shards = serving.cluster.held_shards().unwrap_or_default();
+    shards
+        .into_iter()
+        .flat_map(|shard| serving.engine.days(shard))
+        .any(|day| day.is_downsampled && days.contains(&day.start.0.div_euclid(DAY_MS)))
 }
 
 /// `POST /api/v1/admin/tsdb/clean_tombstones`: frees the space of deleted samples, for all tenants.

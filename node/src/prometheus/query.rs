@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::extract::{RawPathParams, State};
 use axum::response::Response;
+use saturn_cluster::Cluster;
 use saturn_model::{Labels, Listed, SampleBudget, Selection, TenantId, TimestampMs};
 use saturn_promql::{SampleStats, Value};
 use saturn_proto::report::{QueryPlanReport, ReadReport};
@@ -24,7 +25,7 @@ use crate::api::answer::{Warnings, success_of, success_of_many};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::life::Serving;
-use crate::read_path::{describe_missing, nothing_answered};
+use crate::read_path::{describe_missing, describe_restore, nothing_answered};
 
 const TRUNCATED: &str = "results truncated due to limit";
 
@@ -254,6 +255,15 @@ impl<'a, T: Ord + Send + 'static> Found<'a, T> {
         ListBounds { limit: self.limit, budget: &self.budget }
     }
 
+    /// Adds a warning if the selections' samples are still being restored.
+    fn note_restore(&mut self, cluster: &Cluster, selections: &[Selection]) -> Result<(), ApiError> {
+        let missing =
+            Vec::from_iter(selections.iter().find_map(|selection| describe_restore(cluster, selection)));
+        check_wanted(self.params, &missing)?;
+        self.missing.extend(missing);
+        Ok(())
+    }
+
     /// `asked`: of how many shards.
     fn add(
         &mut self,
@@ -311,9 +321,10 @@ pub(crate) async fn series(
     params: Params,
 ) -> Result<Response, ApiError> {
     let (selections, asker) = (selections(&tenants, &params, Unselected::Refused)?, tenants.asker());
-    let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
+    let Serving { cluster, coordinator, frontend, .. } = &*queries.now.serving()?;
     let _turn = frontend.turn(&asker).await?;
     let mut found = Found::nothing(&params, frontend.budget(&asker.limits))?;
+    found.note_restore(cluster, &selections)?;
     for selection in &selections {
         let answer = coordinator.series(selection, found.bounds()).await;
         let marked = |labels: Labels| {
@@ -331,9 +342,10 @@ pub(crate) async fn labels(
     params: Params,
 ) -> Result<Response, ApiError> {
     let (selections, asker) = (selections(&tenants, &params, Unselected::Everything)?, tenants.asker());
-    let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
+    let Serving { cluster, coordinator, frontend, .. } = &*queries.now.serving()?;
     let _turn = frontend.turn(&asker).await?;
     let mut found = Found::nothing(&params, frontend.budget(&asker.limits))?;
+    found.note_restore(cluster, &selections)?;
     for selection in &selections {
         let answer = coordinator.label_names(selection, found.bounds()).await;
         let shown = |name: String| match name.as_str() {
@@ -361,9 +373,10 @@ pub(crate) async fn label_values(
         return Err(ApiError::bad_data(format!("invalid label name: {name:?}")));
     }
     let (selections, asker) = (selections(&tenants, &params, Unselected::Everything)?, tenants.asker());
-    let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
+    let Serving { cluster, coordinator, frontend, .. } = &*queries.now.serving()?;
     let _turn = frontend.turn(&asker).await?;
     let mut found = Found::nothing(&params, frontend.budget(&asker.limits))?;
+    found.note_restore(cluster, &selections)?;
     if tenants.are_several() && name == TENANT_LABEL {
         found.items.extend(selections.iter().map(|selection| selection.tenant.to_string()));
         return Ok(found.finish(write_string));

@@ -8,7 +8,6 @@ use axum::http::StatusCode;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use prost::Message as _;
-use saturn_cluster::Coordinator;
 use saturn_model::{Matcher, OverBudget, SampleBudget, Selection, SeriesColumns, TimestampMs, Windows};
 use saturn_proto::prometheus::histogram::PbHistogram;
 use saturn_proto::prometheus::histogram_chunks::histogram_chunks;
@@ -25,7 +24,7 @@ use crate::access::tenant::{Tenant, asker};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::life::Serving;
-use crate::read_path::{describe_missing, describe_unread};
+use crate::read_path::{describe_missing, describe_restore, describe_unread};
 
 /// Largest request, compressed and not: it holds matchers and times only.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -42,7 +41,8 @@ pub(crate) async fn read(
     RawQuery(parameters): RawQuery,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
+    let serving = queries.now.serving()?;
+    let frontend = &serving.frontend;
     let (body, _held) = read_body(body, REQUEST_BYTES_MAX, &queries.memory).await?;
     let decoded = snappy::decompress(&body, REQUEST_BYTES_MAX);
     let decoded = decoded.map_err(|e| ApiError::bad_data(e.to_string()))?;
@@ -65,7 +65,7 @@ pub(crate) async fn read(
         let matchers = matchers.map_err(|e| ApiError::bad_data(e.to_string()))?;
         let mut all = Vec::new();
         for matchers in filters.apply(&matchers).collect::<Vec<_>>() {
-            let (series, missing) = select(coordinator, &tenant, query, matchers, &budget).await?;
+            let (series, missing) = select(&serving, &tenant, query, matchers, &budget).await?;
             // The protocol has no place for warnings: an incomplete answer is an error, unless the client has asked for one.
             if let Some(text) = missing.filter(|_| !takes_part) {
                 return Err(ApiError::unavailable(text));
@@ -81,7 +81,7 @@ pub(crate) async fn read(
 
 /// The series, and what is missing of them.
 async fn select(
-    coordinator: &Coordinator,
+    Serving { cluster, coordinator, .. }: &Serving,
     tenant: &saturn_replication::Tenant,
     query: &Query,
     matchers: Vec<Matcher>,
@@ -105,6 +105,7 @@ async fn select(
     })?;
     let missing =
         describe_missing(&answer.completeness).into_iter().next().or_else(|| describe_unread(&answer.value));
+    let missing = missing.or_else(|| describe_restore(cluster, &selection));
     // Kept samples come by whole periods.
     let within = |series: SeriesColumns| {
         let is_whole = series.left_out.is_empty() && series.histograms.left_out.is_empty();

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use saturn_model::{Figure, Fingerprint, Memory, SampleBudget, Selection, SeriesColumns, ShardId, TenantId};
+use saturn_model::{
+    Figure, Fingerprint, Labels, Memory, SampleBudget, Selection, SeriesColumns, ShardId, TenantId,
+};
 use saturn_ring::{Epoch, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -143,7 +145,16 @@ pub(crate) async fn select<P: Peers>(
     // One replica has kept samples of a day, and another one has not yet.
     let windows = selection.windows.filter(|windows| windows.figure == Some(Figure::Values));
     let selection = Selection { windows, ..selection.clone() };
-    select_once(core, (&selection, series_max), budget, freshness).await
+    let mut raw = select_once(core, (&selection, series_max), budget, freshness).await?;
+    // Where raw samples are gone, the first read is the better one: it has the figures that the reader asked for.
+    let mut first: HashMap<Labels, SeriesColumns> =
+        answer.value.into_iter().map(|series| (series.labels.clone(), series)).collect();
+    for series in raw.value.iter_mut().filter(|series| series.has_gaps()) {
+        if let Some(with_figures) = first.remove(&series.labels) {
+            *series = with_figures;
+        }
+    }
+    Ok(raw)
 }
 
 /// Whether replicas have different samples where some were left out.

@@ -3,21 +3,22 @@
 //!
 //! The rules, of which `ring/tests/it/archive_model.rs` explores all orders of events:
 //!
-//! 1. Only the leader of the group changes this, within one term of office. It uploads what all replicas hold alike, each time under a new name,
-//!    and only then names it here.
+//! 1. Only the leader of the group changes this, within one term of office. It uploads the union of what a quorum of replicas holds and of the
+//!    objects that it replaces, each time under a new name, and only then names it here.
 //! 2. It lists all objects in a *catalogue*, with which a restore begins, and then notes that the catalogue is there.
-//! 3. A replica lets samples go if the archive has exactly those that the replica has, in an object of a catalogue.
+//! 3. A replica lets samples go if the archive has all that the replica has, in an object of a catalogue.
 //! 4. Objects that were replaced stay for some days. Objects that nobody names here are removed by a later leader: whoever uploaded them cannot
 //!    name them any more.
+//! 5. Samples leave the archive only by a recorded [`ArchiveDeletion`], or by the archive's own retention.
 //!
 //! No rule needs a clock, or a store that lists everything at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use saturn_model::ShardId;
+use saturn_model::{Selection, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::ClusterId;
+use crate::{ClusterId, Deletion};
 
 /// An object of the archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,9 +42,47 @@ pub struct ArchivedObject {
     pub samples: u64,
     /// The last deletion that the shard had carried out.
     pub deleted_through: u64,
+    /// Series of which it has some samples only as downsampled data. Version 0.2.0 did not count them.
+    #[serde(default)]
+    pub downsampled_series: Option<u64>,
 }
 
-/// See the module's description.
+/// A tombstone: a deletion that some objects do not know yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ArchiveDeletion {
+    /// The epoch of the shard's record that brought it.
+    pub number: u64,
+    /// The samples that match any of these.
+    pub selections: Vec<Selection>,
+    /// The revisions of the objects that may still have such samples. Until the leader has listed them, these are all earlier objects.
+    pub objects: Option<BTreeSet<u64>>,
+}
+
+impl ArchiveDeletion {
+    /// What the keys of their rows begin with.
+    pub const ROWS: &str = "archive/deletions/";
+
+    /// Its key in [`ArchiveIndex::deletions`].
+    pub fn key(&self) -> String {
+        format!("{:020}", self.number)
+    }
+
+    /// Whether an object was written before it.
+    pub fn applies_to(&self, object: &ArchivedObject) -> bool {
+        self.objects
+            .as_ref()
+            .map_or(object.deleted_through < self.number, |objects| objects.contains(&object.revision))
+    }
+}
+
+impl From<&Deletion> for ArchiveDeletion {
+    fn from(deletion: &Deletion) -> Self {
+        Self { number: deletion.epoch.0, selections: deletion.selections.clone(), objects: None }
+    }
+}
+
+/// What the archive holds of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveIndex {
@@ -53,6 +92,12 @@ pub struct ArchiveIndex {
     pub replaced: BTreeMap<String, i64>,
     /// The latest revision that has a catalogue.
     pub listed: u64,
+    /// Deletions that some objects do not know yet.
+    #[serde(default)]
+    pub deletions: BTreeMap<String, ArchiveDeletion>,
+    /// The revision of the latest change that brought no object.
+    #[serde(default)]
+    pub changed: u64,
 }
 
 /// All objects of a shard as of one revision, as an object of its own.
@@ -75,9 +120,12 @@ impl ArchiveCatalogue {
 }
 
 impl ArchiveIndex {
+    /// The key of the row with [`ArchiveIndex::listed`](#structfield.listed). Every group with an archive has it.
+    pub const LISTED_ROW: &str = "archive/listed";
+
     /// Of the latest change.
     pub fn revision(&self) -> u64 {
-        self.objects.values().map(|object| object.revision).fold(self.listed, u64::max)
+        self.objects.values().map(|object| object.revision).fold(self.listed.max(self.changed), u64::max)
     }
 
     /// Whether a catalogue is missing.

@@ -46,6 +46,12 @@ pub(crate) struct ThinnedPart {
 }
 
 impl ThinnedPart {
+    /// The part of the chunk from one time to another, which is excluded.
+    pub(crate) fn between(&self, start: i64, end: i64) -> Self {
+        let place = |limit: i64| self.timestamps.partition_point(|time| *time < limit);
+        Self { range: place(start)..place(end), ..self.clone() }
+    }
+
     /// Whether it is of native histograms.
     pub(crate) fn has_histograms(&self) -> bool {
         let mut reader = Reader::new(self.bytes.get(1..).unwrap_or_default());

@@ -1,11 +1,10 @@
-//! What an engine asks of an archive: for days whose samples are gone here, or are about to go. `exchange/archived.rs` has the rows,
-//! `exchange/released.rs` compares them.
+//! What an engine asks of the archive and of the other replicas before it drops raw samples (`exchange/verified.rs`), and how it reads
+//! them in the archive afterwards.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Range;
 use std::time::Duration;
 
-use saturn_model::{ShardId, TimestampMs};
+use saturn_model::{Selection, ShardId, TimestampMs};
 
 use crate::segments::keys::SeriesKey;
 
@@ -14,11 +13,20 @@ pub(crate) const PAGE: u8 = b'p';
 
 /// An archive, as far as an engine needs it: for days whose samples are gone here, or are about to go.
 pub trait Archive: std::fmt::Debug + Send + Sync {
-    /// The number of the object that has a shard's day, if a restore would find it. Another content has another number.
-    fn revision(&self, shard: ShardId, day: TimestampMs) -> Option<u64>;
+    /// A number that changes with the objects that a restore would find of a shard's time range.
+    fn revision(&self, shard: ShardId, range: Range<i64>) -> u64;
 
-    /// The last deletion that its object of a shard's day knows.
-    fn deleted_through(&self, shard: ShardId, day: TimestampMs) -> Option<u64>;
+    /// Reads these objects from the store itself, and verifies them. Blocks.
+    ///
+    /// # Errors
+    /// A text that says why they cannot be had now.
+    fn objects(&self, shard: ShardId, range: Range<i64>) -> Result<Vec<StoredObject>, String>;
+
+    /// The last deletion of a shard that it knows of.
+    fn deleted_through(&self, shard: ShardId) -> u64;
+
+    /// The deletions that are not yet applied to the object of a day. `None` if there is no such object.
+    fn pending_deletions(&self, shard: ShardId, day: TimestampMs) -> Option<Vec<Selection>>;
 
     /// How long it keeps samples; `None`: for ever.
     fn kept(&self) -> Option<Duration>;
@@ -26,37 +34,32 @@ pub trait Archive: std::fmt::Debug + Send + Sync {
     /// Samples of whole days before this time go as soon as the archive has them, however long they would be kept.
     fn release_before(&self, shard: ShardId) -> TimestampMs;
 
-    /// The rows with the names of a day's series. Blocks.
-    ///
-    /// # Errors
-    /// A text that says why they cannot be had now.
-    fn names(&self, shard: ShardId, day: TimestampMs) -> Result<Vec<Vec<u8>>, String>;
-
     /// The rows of the shard's days that [`ArchivedDay::select`] wants, with their keys, day by day. Blocks.
     ///
     /// # Errors
-    /// As with [`Archive::names`].
+    /// As with [`Archive::objects`].
     fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<Rows>, String>;
 }
 
-/// What a comparison has found.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Compared {
-    /// Of the archived object.
-    pub(crate) revision: u64,
-    /// Numbers of the segments that were here.
-    pub(crate) segments: Vec<u64>,
-    /// Whether the archive has all samples that are here.
-    pub(crate) is_same: bool,
-    /// Whether it has series that are not here, not even in part.
-    pub(crate) has_more: bool,
+/// The other replicas of an engine's shards.
+pub trait Replicas: std::fmt::Debug + Send + Sync {
+    /// Whether a quorum of the shard, with this node in it, has the same samples of a day. Blocks, but not once `is_stopping`.
+    fn agree(&self, shard: ShardId, day: TimestampMs, is_stopping: &dyn Fn() -> bool) -> bool;
+}
+
+/// An object of the archive with all of its rows.
+#[derive(Clone, Debug)]
+pub struct StoredObject {
+    /// The first millisecond of its day or window.
+    pub start: TimestampMs,
+    /// Ascending by key.
+    pub rows: Rows,
+    /// What was deleted since it was written.
+    pub deletions: Vec<Selection>,
 }
 
 /// Rows of an archived object, by their keys.
 pub type Rows = Vec<(Vec<u8>, Vec<u8>)>;
-
-/// The pages of archived days, by the first millisecond of each day.
-pub type ArchivedPages = BTreeMap<TimestampMs, Arc<Rows>>;
 
 /// A day of which some series are read.
 #[derive(Clone, Debug, PartialEq, Eq)]

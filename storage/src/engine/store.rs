@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 use saturn_model::{ShardBatch, ShardId};
 
-use crate::engine::archive::{Archive, Compared};
+use crate::engine::archive::{Archive, Replicas};
 use crate::engine::changes::Changes;
 use crate::engine::disk::Disk;
 use crate::engine::durability::Durability;
@@ -17,6 +17,7 @@ use crate::engine::metrics::{Metrics, gauge};
 use crate::engine::options::{EngineOptions, PerTenant};
 use crate::engine::signals::{FlushSignal, Stop};
 use crate::error::StorageError;
+use crate::exchange::known_days::{DayDigests, Verified};
 use crate::exchange::known_windows::KnownWindows;
 
 use crate::head::activity::Idle;
@@ -79,8 +80,13 @@ pub(crate) struct Store {
     pub(crate) known_windows: KnownWindows,
     /// What has samples that are gone here.
     pub(crate) archive: OnceLock<Arc<dyn Archive>>,
-    /// Days that were compared with it.
-    pub(crate) compared: Mutex<HashMap<(ShardId, Window), Compared>>,
+    /// The other replicas of this node's shards.
+    pub(crate) replicas: OnceLock<Arc<dyn Replicas>>,
+    /// What was compared with the archive and with the replicas.
+    pub(crate) verified: Verified,
+    pub(crate) day_digests: DayDigests,
+    /// Held by retention from its decision to downsample days until reads see that.
+    pub(crate) downsampling: Mutex<()>,
     /// New series that were refused lately.
     pub(crate) refused: Refused,
     /// Held while everything is read.
@@ -103,7 +109,10 @@ impl Store {
             changes: Changes::new(),
             known_windows: KnownWindows::default(),
             archive: OnceLock::new(),
-            compared: Mutex::default(),
+            replicas: OnceLock::new(),
+            verified: Verified::default(),
+            day_digests: DayDigests::default(),
+            downsampling: Mutex::default(),
             refused: Refused::default(),
             options,
             shards: RwLock::default(),

@@ -10,24 +10,27 @@
 //!
 //! Equal samples give equal rows `n` and `p`, on all replicas. Which segments they came from does not matter.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+mod union;
+
+use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use roaring::RoaringBitmap;
-use saturn_model::{Fingerprint, Labels, SeriesColumns, ShardId, TenantId, TimestampMs};
+use saturn_model::{Fingerprint, Labels, Selection, SeriesColumns, TenantId, TimestampMs};
 
-use crate::engine::archive::{ArchivedPages, PAGE, Rows};
-use crate::engine::store::Store;
+use crate::engine::archive::{PAGE, StoredObject};
 use crate::error::StorageError;
-use crate::exchange::digest::{self, series_hash};
+use crate::exchange::digest::series_hash;
 use crate::exchange::exported::EXPORT_CHUNK_BYTES_MAX;
 use crate::exchange::snapshot::{ExportChunk, ExportCursor, ExportedSeries, ShardSnapshot};
 use crate::notes::put_text;
-use crate::segments::keys::{KeptSegment, Segment, SeriesKey, Span, Window};
+use crate::segments::kept::Kind;
+use crate::segments::keys::{SeriesKey, Span, Window};
 use crate::segments::page::{FinishedPage, Page, PageWriter};
+use crate::segments::tiers::{Downsampled, KeptChunk};
 use crate::segments::writer::{Samples, push_samples};
 use crate::wire::Reader;
+use union::{Union, UnionSeries, is_selected};
 
 /// Series of one row of names.
 const NAMES_TOGETHER: usize = if cfg!(test) { 3 } else { 1024 };
@@ -65,8 +68,10 @@ pub struct ArchivedSpan {
     pub series: u64,
     /// Their samples.
     pub samples: u64,
-    /// The digests of the samples that were here, by the first milliseconds of their 2 h windows: see `Engine::digest`.
-    pub windows: BTreeMap<TimestampMs, [u64; 256]>,
+    /// Series of which some samples exist only as downsampled data.
+    pub downsampled_series: u64,
+    /// Samples of the replaced objects that their deletions removed.
+    pub deleted: u64,
 }
 
 /// Numbers the rows of a kind.
@@ -87,37 +92,46 @@ fn page_key(page: &FinishedPage) -> Vec<u8> {
     [&[PAGE][..], &page.series.0, &page.part.to_be_bytes()].concat()
 }
 
-impl ShardSnapshot<'_> {
-    /// Gives all samples of a 2 h window or of a day to `put`, row by row. Of a merged day, what is kept of it comes, too. `before`: the pages
-    /// that the archive has of the day, from which series come whose samples are gone here.
+impl<'a> ShardSnapshot<'a> {
+    /// Gives the rows of a new object to `put`: the union of this node's samples of a 2 h window or a day, and of the objects that it
+    /// replaces. That of a day has its downsampled data, too.
     ///
     /// # Errors
-    /// `Invalid` if no window or day begins and ends there; `Corrupt` if stored data is damaged; those of `put`.
+    /// `Invalid` if no window or day begins and ends there, or if an object is damaged; `Corrupt` if stored data is; those of `put`.
     pub fn archive(
         &self,
         (start, end): (TimestampMs, TimestampMs),
-        before: Option<Arc<Rows>>,
+        replaced: &[StoredObject],
         mut put: impl FnMut(&[u8], &[u8]) -> Result<(), StorageError>,
     ) -> Result<ArchivedSpan, StorageError> {
-        let (window, span) = span_of(start, end)?;
-        let is_day = |segment: &Segment| {
-            span == Span::Day && segment.span == Span::Day && KeptSegment::are_there(&self.kept, segment)
-        };
-        let export = self.of_windows(Vec::new());
-        let before = before.into_iter().map(|pages| (start, pages)).collect();
-        let mut open = export.open_span(window, start.0..=end.0 - 1, is_day, &before)?;
-        let gone = self.segments.iter().filter(|day| day.is_thinned && day.key.window == window);
-        let gone = gone.fold(RoaringBitmap::new(), |all, day| all | &day.ordinals);
-        let gone: HashSet<SeriesKey> = open.keys_of(&gone);
+        let (_, span) = span_of(start, end)?;
+        let (mut union, with_five_minutes) = self.union(start.0..=end.0 - 1, span == Span::Day, replaced)?;
         let (mut pages, mut archived) = (PageWriter::new(start.0), ArchivedSpan::default());
         let (mut name_rows, mut kept_rows) = (Numbered::default(), Numbered::default());
         let (mut labels, mut tenant, mut named) = (Vec::new(), None, 0);
         let (mut kept, mut kept_bytes): (Vec<ExportedSeries>, usize) = (Vec::new(), 0);
-        while let Some((key, series)) = export.read(&mut open)? {
-            let ExportedSeries { tenant: own, columns, kept: of_day } = series;
+        while let Some(UnionSeries {
+            key,
+            tenant: own,
+            raw: columns,
+            downsampled,
+            has_five_minutes,
+            deleted,
+            ..
+        }) = union.next()?
+        {
+            archived.deleted += deleted;
+            archived.downsampled_series += u64::from(downsampled.is_some());
+            let of_day = match downsampled {
+                Some(downsampled) => downsampled.to_chunks().ok_or_else(|| damaged("downsampled data"))?,
+                None if span < Span::Day => Vec::new(),
+                None if has_five_minutes || with_five_minutes.contains(&key) => {
+                    Downsampled::chunks_of_raw(&columns, &Kind::ALL)
+                }
+                None => Downsampled::chunks_of_raw(&columns, &Kind::USUAL),
+            };
             if !of_day.is_empty() {
-                let size =
-                    |chunk: &super::kept_chunks::KeptChunk| chunk.bytes.len() + 8 * chunk.timestamps.len();
+                let size = |chunk: &KeptChunk| chunk.bytes.len() + 8 * chunk.timestamps.len();
                 kept_bytes += columns.labels.as_encoded().len() + of_day.iter().map(size).sum::<usize>();
                 let columns = SeriesColumns { labels: columns.labels.clone(), ..SeriesColumns::default() };
                 kept.push(ExportedSeries { tenant: own.clone(), columns, kept: of_day });
@@ -130,15 +144,10 @@ impl ShardSnapshot<'_> {
                 continue;
             }
             archived.series += 1;
-            archived.samples += (columns.timestamps.len() + columns.histograms.timestamps.len()) as u64;
-            let hash = if gone.contains(&key) {
-                series_hash(key.fingerprint(), &columns)
-            } else {
-                digest::add_to(&mut archived.windows, key.fingerprint(), &columns)
-            };
+            archived.samples += columns.len() as u64;
             put_text(&mut labels, if tenant.as_ref() == Some(&own) { "" } else { own.as_str() });
             put_text(&mut labels, columns.labels.as_encoded());
-            labels.extend_from_slice(&hash.to_le_bytes());
+            labels.extend_from_slice(&series_hash(key.fingerprint(), &columns).to_le_bytes());
             (tenant, named) = (Some(own), named + 1);
             if named == NAMES_TOGETHER {
                 put(&name_rows.key(NAMES), &std::mem::take(&mut labels))?;
@@ -158,33 +167,88 @@ impl ShardSnapshot<'_> {
         Ok(archived)
     }
 
-    /// The days in `range` (milliseconds) whose raw samples, or some of them, are no longer stored on this node.
-    pub fn downsampled_days(&self, range: &RangeInclusive<i64>) -> BTreeSet<TimestampMs> {
-        let days =
-            self.segments.iter().filter(|day| day.is_thinned && day.touches(*range.start(), *range.end()));
-        days.map(|day| TimestampMs(day.key.window.start())).collect()
-    }
-
-    /// Gives each series that has samples in `range` (milliseconds) to `each`. The samples of [`Self::downsampled_days`] are read from
-    /// `archived`.
+    /// Whether this node has samples of a time range that the objects lack.
     ///
     /// # Errors
-    /// `Invalid` if the range begins at a time that cannot be stored; `Corrupt` if stored data is damaged; those of `each`.
+    /// `Invalid` if an object is damaged; `Corrupt` if stored data is.
+    pub fn adds_to(
+        &self,
+        (start, end): (TimestampMs, TimestampMs),
+        objects: &[StoredObject],
+    ) -> Result<bool, StorageError> {
+        let is_day = span_of(start, end).is_ok_and(|(_, span)| span == Span::Day);
+        let (mut union, _) = self.union(start.0..=end.0 - 1, is_day, objects)?;
+        while let Some(series) = union.next()? {
+            if series.is_extended {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether each raw series here has exactly the samples that an object has of it. `names`: the object's rows of that kind. This needs
+    /// no samples from the archive, but `false` does not mean that the archive lacks any.
+    ///
+    /// # Errors
+    /// As with [`ShardSnapshot::adds_to`].
+    pub fn has_same_hashes(
+        &self,
+        (start, end): (TimestampMs, TimestampMs),
+        names: &[Vec<u8>],
+    ) -> Result<bool, StorageError> {
+        let mut hashes = HashMap::new();
+        for row in names {
+            let named = read_names(row)?.into_iter();
+            hashes.extend(
+                named.map(|name| (Fingerprint::of(&name.tenant, name.labels.as_encoded()), name.hash)),
+            );
+        }
+        let (mut union, _) = self.union(start.0..=end.0 - 1, false, &[])?;
+        while let Some(UnionSeries { key, raw, .. }) = union.next()? {
+            if hashes.get(&key.fingerprint()) != Some(&series_hash(key.fingerprint(), &raw)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Gives each series to `each` that has raw samples in `range` (milliseconds), here or in the objects.
+    ///
+    /// # Errors
+    /// As with [`ShardSnapshot::adds_to`]; those of `each`.
     pub fn each_series(
         &self,
         range: RangeInclusive<i64>,
-        archived: &ArchivedPages,
+        objects: &[StoredObject],
         mut each: impl FnMut(&TenantId, &SeriesColumns) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
+        let (mut union, _) = self.union(range, false, objects)?;
+        while let Some(series) = union.next()? {
+            if !series.raw.is_empty() {
+                each(&series.tenant, &series.raw)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Also returns the series for which this node stores the tier of five minutes.
+    fn union<'o>(
+        &self,
+        range: RangeInclusive<i64>,
+        is_day: bool,
+        objects: &'o [StoredObject],
+    ) -> Result<(Union<'_, 'a, 'o>, HashSet<SeriesKey>), StorageError> {
         let first = Window::of(*range.start()).ok_or_else(|| StorageError::Invalid {
             reason: format!("{} ms is out of range", range.start()),
         })?;
         let export = self.of_windows(Vec::new());
-        let mut open = export.open_span(first, range, |_| false, archived)?;
-        while let Some((_, series)) = export.read(&mut open)? {
-            each(&series.tenant, &series.columns)?;
-        }
-        Ok(())
+        let open = export.open_span(first, range.clone(), is_day)?;
+        let finest = self.kept.iter().filter(|kept| {
+            kept.kind == Kind::FiveMinutes && kept.segment.touches(*range.start(), *range.end())
+        });
+        let with_five_minutes =
+            open.keys_of(&finest.fold(RoaringBitmap::new(), |all, kept| all | &kept.segment.ordinals));
+        Ok((Union::new(export, open, (range, is_day), objects)?, with_five_minutes))
     }
 
     fn kept_row(&self, start: TimestampMs, series: Vec<ExportedSeries>) -> Vec<u8> {
@@ -217,7 +281,7 @@ pub(crate) struct ArchivedName {
 pub(crate) struct ArchivedSeries<'r> {
     names: Vec<ArchivedName>,
     next: usize,
-    pages: &'r mut dyn Iterator<Item = Result<Vec<u8>, StorageError>>,
+    pages: Box<dyn Iterator<Item = Result<Vec<u8>, StorageError>> + 'r>,
     page: Page,
     /// The next chunk of the page.
     at: usize,
@@ -230,11 +294,11 @@ impl<'r> ArchivedSeries<'r> {
     pub(crate) fn new(
         start: TimestampMs,
         names: &[Vec<u8>],
-        pages: &'r mut dyn Iterator<Item = Result<Vec<u8>, StorageError>>,
+        pages: impl Iterator<Item = Result<Vec<u8>, StorageError>> + 'r,
     ) -> Result<Self, StorageError> {
         let names: Result<Vec<_>, _> = names.iter().map(|row| read_names(row)).collect();
         let names = names?.into_iter().flatten().collect();
-        Ok(Self { names, next: 0, pages, page: Page::new(start.0), at: 0, continues: false })
+        Ok(Self { names, next: 0, pages: Box::new(pages), page: Page::new(start.0), at: 0, continues: false })
     }
 
     pub(crate) fn names(&self) -> &[ArchivedName] {
@@ -323,18 +387,33 @@ pub fn check_archived(
     Ok((series, samples))
 }
 
-/// Whether a day has what its archived form needs: one merge has made all of it, and what is kept of it.
-pub(crate) fn is_merged(store: &Store, shard: ShardId, day: TimestampMs) -> bool {
-    let Some(shard) = store.known_shard(shard) else { return false };
-    let (segments, _) = shard.segments_and_tombstones();
-    let kept = shard.kept_segments();
-    let range = day.0..day.0 + Span::Day.ms();
-    let is_here =
-        |segment: &&Arc<Segment>| !segment.is_thinned && range.contains(&segment.key.window.start());
-    let of_day: Vec<&Arc<Segment>> = segments.iter().filter(is_here).collect();
-    let is_merged =
-        |segment: &&Arc<Segment>| segment.span == Span::Day && KeptSegment::are_there(&kept, segment);
-    !of_day.is_empty() && of_day.iter().all(is_merged)
+/// Whether rows of an object name a series of one of the selections.
+///
+/// # Errors
+/// `Invalid` if a row is damaged.
+pub fn has_selected_series(
+    rows: &[(Vec<u8>, Vec<u8>)],
+    selections: &[Selection],
+) -> Result<bool, StorageError> {
+    let is_wanted = |tenant: &TenantId, labels: &Labels| {
+        selections.iter().any(|selection| is_selected(selection, tenant, labels))
+    };
+    for (key, row) in rows {
+        let has_one = match ArchivedRow::of(key) {
+            Some(ArchivedRow::Names) => {
+                read_names(row)?.iter().any(|name| is_wanted(&name.tenant, &name.labels))
+            }
+            Some(ArchivedRow::Kept) => ExportChunk::from_bytes(row)?
+                .series
+                .iter()
+                .any(|series| is_wanted(&series.tenant, &series.columns.labels)),
+            _ => false,
+        };
+        if has_one {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 #[cfg(test)]

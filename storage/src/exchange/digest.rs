@@ -5,13 +5,15 @@
 //! bytes). It covers the merged and visible samples from memory and disk, so it does not depend on order, chunks,
 //! codec, flushes or merges. The sum detects accidents, not attacks.
 
-use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use saturn_model::{Fingerprint, SeriesColumns, ShardId, TimestampMs};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::hash::{SeriesHash, bucket_of, histogram_bits, mix};
+use crate::head::shard::Shard;
 use crate::read::Scan;
 use crate::rocks::Blocks;
 use crate::segments::keys::{WINDOW_MS, Window};
@@ -44,14 +46,7 @@ pub(crate) fn digest(
         let slice = if slices == 1 { 0 } else { (timestamp - window.start()) / slice_ms };
         usize::try_from(slice).expect("only samples of the window are read")
     };
-    let present = {
-        let head = shard.head.lock();
-        let mut all = shard.index.read().known().clone();
-        head.segments.iter().for_each(|segment| all |= &segment.ordinals);
-        head.present(&all, *range.start(), *range.end())
-    };
-    let series = past::in_key_order(store, &shard, &present, Blocks::ReadOnce)?;
-    let mut scan = Scan::new(store, shard, series, range, Blocks::ReadOnce).without_labels();
+    let mut scan = scan_all(store, shard, range)?;
     let mut columns = SeriesColumns::default();
     while let Some(fingerprint) = scan.next_into(&mut columns)? {
         let bucket = bucket_of(fingerprint);
@@ -64,6 +59,22 @@ pub(crate) fn digest(
         store.known_windows.end(&reading, hash_of(&digests[0]));
     }
     Ok(digests)
+}
+
+/// A cursor over all series of a shard, without their labels.
+pub(crate) fn scan_all(
+    store: &Store,
+    shard: Arc<Shard>,
+    range: RangeInclusive<i64>,
+) -> Result<Scan<'_>, StorageError> {
+    let present = {
+        let head = shard.head.lock();
+        let mut all = shard.index.read().known().clone();
+        head.segments.iter().for_each(|segment| all |= &segment.ordinals);
+        head.present(&all, *range.start(), *range.end())
+    };
+    let series = past::in_key_order(store, &shard, &present, Blocks::ReadOnce)?;
+    Ok(Scan::new(store, shard, series, range, Blocks::ReadOnce).without_labels())
 }
 
 /// Gives the time and the hash of each sample.
@@ -81,21 +92,6 @@ fn each_hash(fingerprint: Fingerprint, columns: &SeriesColumns, mut each: impl F
 /// One hash for the digest of a whole window.
 fn hash_of(digest: &[u64; BUCKETS]) -> u64 {
     digest.iter().fold(0, |hash, sum| mix(hash ^ sum))
-}
-
-/// The digests of windows, by their first milliseconds.
-pub(crate) type Windows = BTreeMap<TimestampMs, [u64; BUCKETS]>;
-
-/// Adds the samples of a series to the digests of their windows. Returns the sum of their hashes.
-pub(crate) fn add_to(windows: &mut Windows, fingerprint: Fingerprint, columns: &SeriesColumns) -> u64 {
-    let (bucket, mut all) = (bucket_of(fingerprint), 0_u64);
-    each_hash(fingerprint, columns, |timestamp, hash| {
-        let start = TimestampMs(timestamp.div_euclid(WINDOW_MS) * WINDOW_MS);
-        let sum = &mut windows.entry(start).or_insert([0; BUCKETS])[bucket];
-        *sum = sum.wrapping_add(hash);
-        all = all.wrapping_add(hash);
-    });
-    all
 }
 
 /// The sum of the hashes of a series' samples.

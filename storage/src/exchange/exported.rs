@@ -39,10 +39,10 @@ use saturn_model::{
 };
 
 use crate::error::StorageError;
-use crate::exchange::kept_chunks::KeptChunk;
 use crate::exchange::snapshot::{ExportChunk, ExportCursor, ExportedSeries};
 use crate::notes::{ExportedNotes, put_exemplar, put_metadata, put_text, take_exemplar, take_metadata};
 use crate::segments::kept::Kind;
+use crate::segments::tiers::KeptChunk;
 use crate::wire::Reader;
 
 /// Most bytes of a chunk as bytes, if not more than [`EXPORT_CHUNK_BYTES_MAX`] were asked for.

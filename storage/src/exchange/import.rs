@@ -25,16 +25,18 @@ use saturn_model::{Fingerprint, SeriesColumns, SeriesExemplars, ShardId, Timesta
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::archived::{self, ArchivedName, ArchivedSeries};
-use crate::exchange::kept_chunks::{self, KeptChunk, KeptSeries};
+use crate::exchange::kept_chunks::{self, KeptSeries, ThinnedDay};
 use crate::exchange::snapshot::{ExportChunk, ExportedSeries};
 use crate::head::shard::Shard;
 use crate::notes::Dropped;
 use crate::notes::ExportedNotes;
 use crate::rocks::{Blocks, IndexWrite};
 use crate::segments::day_rows::{Day, DayRows};
-use crate::segments::kept::Kind;
+use crate::segments::days;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, SeriesRow, Span, Window};
+use crate::segments::live::{self, Replacement};
 use crate::segments::past;
+use crate::segments::tiers::{Downsampled, KeptChunk};
 use crate::segments::writer::{LazyTable, Samples, SegmentWriter};
 
 /// Number of additional ordinals to reserve, because appends take some meanwhile.
@@ -51,6 +53,8 @@ pub struct Importer<'a> {
     deleted_through: u64,
     /// Series that are not in memory.
     ordinals: HashMap<Fingerprint, u32>,
+    /// The further ordinals of series that left memory and came back.
+    aliases: HashMap<Fingerprint, Vec<u32>>,
 }
 
 /// What one call took.
@@ -85,8 +89,13 @@ pub(crate) fn importer(
     let mut ordinals = RoaringBitmap::new();
     segments.iter().for_each(|segment| ordinals |= &segment.ordinals);
     let known = past::in_key_order(store, &shard, &ordinals, Blocks::ReadOnce)?;
-    let ordinals = known.into_iter().map(|(key, ordinal)| (key.fingerprint(), ordinal)).collect();
-    Ok(Importer { store, shard, deleted_through, ordinals })
+    let (mut ordinals, mut aliases) = (HashMap::new(), HashMap::<_, Vec<u32>>::new());
+    for (key, ordinal) in known {
+        if let Some(earlier) = ordinals.insert(key.fingerprint(), ordinal) {
+            aliases.entry(key.fingerprint()).or_default().push(earlier);
+        }
+    }
+    Ok(Importer { store, shard, deleted_through, ordinals, aliases })
 }
 
 impl Importer<'_> {
@@ -108,46 +117,52 @@ impl Importer<'_> {
         self.check_deletions()?;
         let number = *next_segment;
         // One for samples, and those of a merge for what is kept of days.
-        *next_segment += 2 + Kind::ALL.len() as u64;
+        *next_segment += 1 + kept_chunks::NUMBERS;
         let known_before = self.ordinals.len();
-        let (windows, assigned) = self.with_ordinals(windows, *next_segment)?;
+        let (mut windows, assigned) = self.with_ordinals(windows, *next_segment)?;
         store.failpoint("import: number reserved")?;
-        let mut written = Vec::with_capacity(windows.len());
-        let mut paths = Vec::with_capacity(windows.len());
-        let mut kept = Vec::new();
-        for (window, series) in &windows {
+        let (mut replacement, mut paths) = (Replacement::default(), Vec::new());
+        for (window, series) in &mut windows {
+            let (new, replaced) = self.with_own_downsampled(*window, series)?;
             if let Some((segment, path)) = write(store, &self.shard, (*window, number), series)? {
-                written.push(segment);
+                replacement.added.push(segment);
                 paths.push(path);
             }
-            let new = self.without_day(*window, series);
             if !new.is_empty() {
                 let of_day = kept_chunks::write(store, &self.shard, (*window, number + 1), &new)?;
-                written.extend(of_day.segments);
-                kept.extend(of_day.kept);
+                let (segments, _) = self.shard.segments_and_tombstones();
+                let (changed, left) =
+                    days::without_series(&days::downsampled_of(&segments, *window), &replaced);
+                replacement.removed.extend(changed);
+                replacement.added.extend(left.into_iter().chain(of_day.segments));
+                replacement.kept_added.extend(of_day.kept);
                 paths.extend(of_day.paths);
             }
         }
-        if written.is_empty() {
+        if paths.is_empty() {
             return Ok(Imported::default());
         }
         store.failpoint("import: pages written")?;
         store.rocks.ingest(paths)?;
         store.failpoint("import: ingested")?;
-        let rows = rows(&self.shard, &windows);
-        store.rocks.commit_import(written.iter().map(|segment| &**segment), &kept, rows)?;
+        let written = || replacement.added.iter().filter(|segment| segment.key.segment >= number);
+        let (samples, segments) = (written().map(|segment| segment.samples).sum(), written().count() as u64);
+        let last_ms = written().map(|segment| segment.last_ms).max().unwrap_or(i64::MIN);
+        let changes = vec![live::change(store, Arc::clone(&self.shard), replacement)];
+        live::commit_with(store, &changes, rows(&self.shard, &windows))?;
         store.failpoint("import: committed")?;
         self.ordinals.extend(assigned);
-        let samples = written.iter().map(|segment| segment.samples).sum();
-        let segments = written.len() as u64;
-        self.shard.add_segments(written, kept);
+        self.shard.forget_lately(last_ms);
+        live::apply(store, changes);
         for (window, series) in &windows {
+            if series.iter().any(|series| !series.kept.is_empty()) {
+                store.known_windows.forget_all();
+            }
             store.known_windows.forget(self.shard.id, *window);
             for same in series.chunk_by(|a, b| a.row.tenant == b.row.tenant) {
                 store.changes.note(&same[0].row.tenant, window.start());
             }
         }
-        store.disk_segments.fetch_add(segments, Ordering::Relaxed);
         store.metrics.imported_samples.inc_by(samples);
         Ok(Imported { samples, segments, new_series: (self.ordinals.len() - known_before) as u64 })
     }
@@ -225,7 +240,7 @@ impl Importer<'_> {
             return Err(invalid("the archived object is damaged: its series are not in their order".into()));
         }
         let known_before = self.ordinals.len();
-        let (number, windows, assigned) = {
+        let (number, mut windows, assigned) = {
             let mut next_segment = store.next_segment.lock();
             let number = *next_segment;
             *next_segment += 1;
@@ -233,6 +248,7 @@ impl Importer<'_> {
             let (windows, assigned) = self.with_ordinals(windows, *next_segment)?;
             (number, windows, assigned)
         };
+        self.use_ordinals_of_day(window, &mut windows[0].1);
         let key = SegmentKey { window, segment: number, shard: self.shard.id };
         let mut table = LazyTable::new(&store.rocks, store.table_path(window, number), window);
         let mut writer = SegmentWriter::new(&mut table, key, span);
@@ -254,10 +270,10 @@ impl Importer<'_> {
         self.check_deletions()?;
         store.rocks.ingest(vec![path])?;
         let rows = rows(&self.shard, &windows);
-        store.rocks.commit_import(std::iter::once(&segment), &[], rows)?;
+        store.rocks.commit_import(&segment, rows)?;
         self.ordinals.extend(assigned);
         let samples = segment.samples;
-        self.shard.add_segments(vec![Arc::new(segment)], Vec::new());
+        self.shard.add_segment(Arc::new(segment));
         store.known_windows.forget_all();
         for same in windows[0].1.chunk_by(|a, b| a.row.tenant == b.row.tenant) {
             store.changes.note(&same[0].row.tenant, start.0);
@@ -377,21 +393,63 @@ impl Importer<'_> {
 }
 
 impl Importer<'_> {
-    /// Those of which something is kept of a day, and nothing is here.
-    fn without_day<'a>(&self, window: Window, series: &'a [Incoming]) -> Vec<KeptSeries<'a>> {
-        let with_kept = series.iter().filter(|series| !series.kept.is_empty());
-        let kept = |of: &'a Incoming| KeptSeries { ordinal: of.ordinal, row: &of.row, kept: &of.kept };
-        let mut new: Vec<KeptSeries<'a>> = with_kept.map(kept).collect();
-        if !new.is_empty() {
-            let (live, _) = self.shard.segments_and_tombstones();
-            // Late samples, which are still in windows, are merged with what is kept.
-            let of_day = live.iter().filter(|segment| {
-                segment.span == Span::Day && Day::of(segment.key.window) == Day::of(window)
-            });
-            let known = of_day.fold(RoaringBitmap::new(), |known, segment| known | &segment.ordinals);
-            new.retain(|series| !known.contains(series.ordinal));
+    /// The ordinals under which the shard knows a series.
+    fn all_ordinals(&self, series: &Incoming) -> Vec<u32> {
+        let aliases = self.aliases.get(&series.row.fingerprint).into_iter().flatten().copied();
+        aliases.chain([series.ordinal]).chain(self.shard.ordinal_of(series.row.fingerprint)).collect()
+    }
+
+    /// Gives series the ordinal that they already have in a segment of the whole day, so that an overlap shows in the segments' ordinals.
+    fn use_ordinals_of_day(&self, day: Window, series: &mut [Incoming]) {
+        let (segments, _) = self.shard.segments_and_tombstones();
+        let of_day: Vec<_> = segments
+            .iter()
+            .filter(|segment| segment.span == Span::Day && segment.key.window == day)
+            .collect();
+        for series in series.iter_mut().filter(|_| !of_day.is_empty()) {
+            let mut ordinals = self.all_ordinals(series).into_iter();
+            if let Some(ordinal) =
+                ordinals.find(|ordinal| of_day.iter().any(|day| day.ordinals.contains(*ordinal)))
+            {
+                (series.ordinal, series.row.ordinal) = (ordinal, ordinal);
+            }
         }
-        new
+    }
+
+    /// The union of the received downsampled data of a day and this node's, for the series to which that adds something. Also returns the
+    /// series whose earlier data it replaces.
+    fn with_own_downsampled(
+        &self,
+        day: Window,
+        series: &mut [Incoming],
+    ) -> Result<(Vec<KeptSeries>, RoaringBitmap), StorageError> {
+        let (mut new, mut replaced) = (Vec::new(), RoaringBitmap::new());
+        if series.iter().all(|series| series.kept.is_empty()) {
+            return Ok((new, replaced));
+        }
+        self.use_ordinals_of_day(day, series);
+        let ((segments, tombstones), kept) =
+            (self.shard.segments_and_tombstones(), self.shard.kept_segments());
+        let own = days::downsampled_of(&segments, day);
+        let mut own: Vec<_> =
+            own.iter().map(|day| ThinnedDay::new(self.store, day, (&kept, &tombstones))).collect();
+        for series in series.iter().filter(|series| !series.kept.is_empty()) {
+            let (key, ordinals) = (series.row.key_in_segments(), self.all_ordinals(series));
+            let received = Downsampled::from_chunks(&series.kept)
+                .ok_or_else(|| invalid(format!("kept samples of {} are damaged", series.row.labels)))?;
+            let mut kept =
+                match own.iter_mut().find_map(|day| Some((day.ordinal_of(ordinals.iter().copied())?, day))) {
+                    Some((ordinal, day)) => day.read(&key, ordinal)?,
+                    None => Downsampled::default(),
+                };
+            let before = kept.count();
+            kept.add(received);
+            if kept.count() > before {
+                replaced.extend(ordinals);
+                new.push(KeptSeries { key, ordinal: series.ordinal, kept });
+            }
+        }
+        Ok((new, replaced))
     }
 }
 

@@ -1,33 +1,23 @@
-//! What is kept of a day of which nothing else is left, for another replica: it could not make that anew.
+//! Reads and writes the downsampled data of days whose raw samples are gone, series by series.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
+use saturn_model::ShardId;
 
-use crate::codec::{Effort, Scratch, ThinnedPart};
+use crate::codec::ThinnedPart;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
 use crate::rocks::{Blocks, SegmentReader};
 use crate::segments::kept::{Kept, Kind};
-use crate::segments::keys::{
-    KeptSegment, Segment, SegmentKey, SeriesKey, SeriesRow, Span, Tombstone, Window,
-};
+use crate::segments::keys::{KeptSegment, Segment, SegmentKey, SeriesKey, Span, Tombstone, Window};
 use crate::segments::mask::Mask;
+use crate::segments::tiers::{Downsampled, KeptChunk};
 use crate::segments::writer::{LazyTable, SegmentWriter};
 
-/// Kept samples of a series and day.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptChunk {
-    pub(crate) kind: Kind,
-    /// Milliseconds, ascending.
-    pub(crate) timestamps: Vec<i64>,
-    /// Values, and what is known of the others.
-    pub(crate) bytes: Vec<u8>,
-}
-
-/// A thinned day that is given out.
+/// A cursor over a downsampled day.
 pub(crate) struct ThinnedDay<'a> {
     store: &'a Store,
     day: Arc<Segment>,
@@ -48,49 +38,32 @@ impl<'a> ThinnedDay<'a> {
         Self { store, day: Arc::clone(day), mask, readers }
     }
 
-    /// What is kept of a series. To be called with ascending series.
-    pub(crate) fn read(&mut self, series: &[(SeriesKey, u32)]) -> Result<Vec<KeptChunk>, StorageError> {
-        let mut chunks = Vec::new();
-        let own = series.iter().find(|(_, ordinal)| self.day.ordinals.contains(*ordinal));
-        let Some((key, ordinal)) = own else { return Ok(chunks) };
-        for (kept, reader) in &mut self.readers {
-            if !kept.segment.ordinals.contains(*ordinal) {
-                continue;
-            }
-            let mut parts: Vec<ThinnedPart> = Vec::new();
-            let (day, mask, ordinal) = (&self.day, &self.mask, *ordinal);
+    /// The ordinal under which the day has a series.
+    pub(crate) fn ordinal_of(&self, mut ordinals: impl Iterator<Item = u32>) -> Option<u32> {
+        ordinals.find(|ordinal| self.day.ordinals.contains(*ordinal))
+    }
+
+    /// What is kept of a series of the day, without what was deleted. To be called with ascending series.
+    pub(crate) fn read(&mut self, key: &SeriesKey, ordinal: u32) -> Result<Downsampled, StorageError> {
+        let mut parts = Vec::new();
+        for (kept, reader) in
+            self.readers.iter_mut().filter(|(kept, _)| kept.segment.ordinals.contains(ordinal))
+        {
             reader.copy_chunks(key, |chunk| {
-                let ranges = mask.visible_of_day(ordinal, &chunk.timestamps, day, kept.kind.shape());
-                parts.extend(ranges.into_iter().map(|range| ThinnedPart { range, ..chunk.clone() }));
+                let part = chunk.between(self.day.key.window.start(), self.day.end());
+                parts.extend((!part.range.is_empty()).then_some((kept.kind, part)));
             })?;
-            let (histograms, floats): (Vec<_>, Vec<_>) =
-                parts.into_iter().partition(ThinnedPart::has_histograms);
-            for (parts, of_histograms) in [(floats, false), (histograms, true)] {
-                if parts.is_empty() {
-                    continue;
-                }
-                let mut joined = Kept::default();
-                joined.join(&parts, of_histograms).ok_or_else(|| {
-                    let shard = self.day.key.shard;
-                    self.store.rocks.inconsistent(format!("kept samples of shard {shard} are damaged"))
-                })?;
-                chunks.extend(chunks_of(kept.kind, &joined));
-            }
         }
-        Ok(chunks)
+        let mut downsampled =
+            Downsampled::from_parts(parts).ok_or_else(|| damaged(self.store, self.day.key.shard))?;
+        self.mask.ranges(ordinal).for_each(|(first_ms, last_ms)| downsampled.delete(first_ms, last_ms));
+        Ok(downsampled)
     }
 }
 
-fn chunks_of(kind: Kind, kept: &Kept) -> Vec<KeptChunk> {
-    let (mut chunks, mut from) = (Vec::new(), 0);
-    while from < kept.timestamps.len() {
-        let len = kept.thinned.next_chunk(from, usize::MAX);
-        let mut bytes = Vec::new();
-        kept.thinned.encode((from, len), Effort::Recent, &mut Scratch::default(), &mut bytes);
-        chunks.push(KeptChunk { kind, timestamps: kept.timestamps[from..from + len].to_vec(), bytes });
-        from += len;
-    }
-    chunks
+/// The error for stored downsampled data that cannot be decoded.
+pub(crate) fn damaged(store: &Store, shard: ShardId) -> StorageError {
+    store.rocks.inconsistent(format!("kept samples of shard {shard} are damaged"))
 }
 
 /// Whether chunks are of the day that begins with this window.
@@ -113,36 +86,33 @@ pub(crate) struct Written {
     pub(crate) paths: Vec<PathBuf>,
 }
 
-/// What came of a series and day.
-pub(crate) struct KeptSeries<'a> {
+/// The downsampled data of a series and day.
+pub(crate) struct KeptSeries {
+    pub(crate) key: SeriesKey,
     pub(crate) ordinal: u32,
-    pub(crate) row: &'a SeriesRow,
-    pub(crate) kept: &'a [KeptChunk],
+    pub(crate) kept: Downsampled,
 }
+
+/// How many segment numbers [`write`] uses.
+pub(crate) const NUMBERS: u64 = 1 + Kind::ALL.len() as u64;
 
 /// Writes what is kept of a day. `number` and the next ones are those of a merge.
 pub(crate) fn write(
     store: &Store,
     shard: &Shard,
     (day, number): (Window, u64),
-    series: &[KeptSeries<'_>],
+    series: &[KeptSeries],
 ) -> Result<Written, StorageError> {
     let mut written = Written::default();
     let key = |segment| SegmentKey { window: day, segment, shard: shard.id };
     let (mut first_ms, mut last_ms, mut ordinals) = (i64::MAX, i64::MIN, RoaringBitmap::new());
-    let has_come =
-        |kind: &Kind| series.iter().flat_map(|series| series.kept).any(|chunk| chunk.kind == *kind);
+    let has_come = |kind: &Kind| series.iter().any(|series| series.kept.has(*kind));
     for kind in Kind::ALL.into_iter().filter(|kind| Kind::USUAL.contains(kind) || has_come(kind)) {
         let number = kind.number(number);
         let mut table = LazyTable::new(&store.rocks, store.table_path(day, number), day);
         let mut writer = SegmentWriter::new(&mut table, key(number), Span::Day);
-        for KeptSeries { ordinal, row, kept } in series {
-            let part = |chunk: &KeptChunk| ThinnedPart {
-                timestamps: chunk.timestamps.as_slice().into(),
-                bytes: chunk.bytes.as_slice().into(),
-                range: 0..chunk.timestamps.len(),
-            };
-            let parts = kept.iter().filter(|chunk| chunk.kind == kind).map(part);
+        for KeptSeries { key, ordinal, kept } in series {
+            let parts = kept.parts(kind).cloned();
             let (histograms, floats): (Vec<_>, Vec<_>) = parts.partition(ThinnedPart::has_histograms);
             let mut place = 0;
             for (parts, of_histograms) in [(floats, false), (histograms, true)] {
@@ -150,10 +120,8 @@ pub(crate) fn write(
                 if parts.is_empty() {
                     continue;
                 }
-                joined.join(&parts, of_histograms).ok_or_else(|| StorageError::Invalid {
-                    reason: format!("kept samples of {} are damaged", row.labels),
-                })?;
-                place = writer.push_kept((row.key_in_segments(), place), *ordinal, &joined)?;
+                joined.join(&parts, of_histograms).ok_or_else(|| damaged(store, shard.id))?;
+                place = writer.push_kept((*key, place), *ordinal, &joined)?;
             }
         }
         let segment = writer.finish_kept()?;

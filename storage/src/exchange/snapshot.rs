@@ -16,14 +16,14 @@ use std::sync::Arc;
 use roaring::RoaringBitmap;
 use saturn_model::{Labels, SeriesColumns, ShardId, TenantId, TimestampMs};
 
-use crate::engine::archive::ArchivedPages;
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::exchange::kept_chunks::{KeptChunk, ThinnedDay};
+use crate::exchange::kept_chunks::{self, ThinnedDay};
 use crate::head::copy::HeadCopy;
 use crate::rocks::{Blocks, RowsThen, SegmentReader};
 use crate::segments::keys::{KeptSegment, Segment, SeriesKey, Tombstone, WINDOW_MS, Window};
 use crate::segments::mask::Mask;
+use crate::segments::tiers::KeptChunk;
 use crate::wire::Reader;
 
 /// Bytes of one float sample in columns.
@@ -185,7 +185,14 @@ impl<'a> ShardSnapshot<'a> {
 
     /// First milliseconds of the windows that may have samples, ascending.
     pub fn windows(&self) -> Vec<TimestampMs> {
-        let mut windows = windows_on_disk(&self.segments);
+        self.windows_from(0)
+    }
+
+    /// The same of the samples in memory and in the segments from a number on.
+    pub(crate) fn windows_from(&self, first_segment: u64) -> Vec<TimestampMs> {
+        let segments: Vec<_> =
+            self.segments.iter().filter(|segment| segment.key.segment >= first_segment).cloned().collect();
+        let mut windows = windows_on_disk(&segments);
         windows.extend(self.in_memory.keys());
         windows.into_iter().map(|window| TimestampMs(window.start())).collect()
     }
@@ -307,33 +314,31 @@ impl<'a> Export<'_, 'a> {
 
     fn open(&self, start: TimestampMs) -> Result<OpenWindow<'a>, StorageError> {
         let window = Window::of(start.0).expect("a snapshot has only windows that exist");
-        self.open_span(window, range_of(window), |day| day.is_thinned, &ArchivedPages::new())
+        self.open_span(window, range_of(window), true)
     }
 
-    /// `with_kept`: of which segments that begin with `window` kept samples are given out. `archived`: the archive's pages of
-    /// downsampled days. The raw samples of any other downsampled day are left out.
+    /// `with_downsampled`: whether the downsampled data of the day that begins with `window` is given out, too.
     pub(super) fn open_span(
         &self,
         window: Window,
         range: RangeInclusive<i64>,
-        with_kept: impl Fn(&Segment) -> bool,
-        archived: &ArchivedPages,
+        with_downsampled: bool,
     ) -> Result<OpenWindow<'a>, StorageError> {
         let snapshot = self.snapshot;
         let mut sources = Vec::new();
         let mut ordinals = RoaringBitmap::new();
-        let days = snapshot.segments.iter().filter(|day| day.key.window == window && with_kept(day));
+        let days = snapshot
+            .segments
+            .iter()
+            .filter(|day| with_downsampled && day.is_thinned && day.key.window == window);
         let days: Vec<_> = days.collect();
         days.iter().for_each(|day| ordinals |= &day.ordinals);
         let lists = (&snapshot.kept[..], &snapshot.tombstones[..]);
         let thinned = days.into_iter().map(|day| ThinnedDay::new(snapshot.store, day, lists)).collect();
-        for segment in snapshot.segments.iter().filter(|s| s.touches(*range.start(), *range.end())) {
-            let rocks = &snapshot.store.rocks;
-            let reader = match archived.get(&TimestampMs(segment.key.window.start())) {
-                _ if !segment.is_thinned => rocks.segment_reader(segment, Blocks::ReadOnce),
-                Some(pages) => rocks.archived_reader(segment, Arc::clone(pages)),
-                None => continue,
-            };
+        for segment in
+            snapshot.segments.iter().filter(|s| !s.is_thinned && s.touches(*range.start(), *range.end()))
+        {
+            let reader = snapshot.store.rocks.segment_reader(segment, Blocks::ReadOnce);
             ordinals |= &segment.ordinals;
             sources.push((Arc::clone(segment), Mask::new(&snapshot.tombstones, segment), reader));
         }
@@ -411,19 +416,21 @@ impl<'a> Export<'_, 'a> {
             let mut columns = SeriesColumns::default();
             for (segment, mask, reader) in &mut window.sources {
                 let own = ordinals.iter().find(|(_, ordinal)| segment.ordinals.contains(*ordinal));
-                if let Some((key, ordinal)) = own
-                    && !reader.is_not_archived(key)?
-                {
+                if let Some((key, ordinal)) = own {
                     reader.read(key, *ordinal, &range, mask, &mut columns)?;
                 }
             }
             for (_, ordinal) in ordinals {
                 snapshot.head.add(*ordinal, &range, &mut columns);
             }
-            let mut kept = Vec::new();
-            for day in &mut window.thinned {
-                kept.extend(day.read(ordinals)?);
-            }
+            let all = || ordinals.iter().map(|(_, ordinal)| *ordinal);
+            let kept = match window.thinned.iter_mut().find_map(|day| Some((day.ordinal_of(all())?, day))) {
+                Some((ordinal, day)) => day
+                    .read(&key, ordinal)?
+                    .to_chunks()
+                    .ok_or_else(|| kept_chunks::damaged(snapshot.store, snapshot.shard))?,
+                None => Vec::new(),
+            };
             if columns.is_empty() && kept.is_empty() {
                 continue;
             }

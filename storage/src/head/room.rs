@@ -35,6 +35,8 @@ pub enum SeriesLimit {
     Metric,
     /// [`SeriesLimits::hosts`]
     Hosts,
+    /// No limit, but samples of the series lie between downsampled ones. Its other samples are stored.
+    Downsampled,
 }
 
 /// The series of a batch that are not stored, by their indexes.

@@ -10,7 +10,10 @@
 //! ordinals, and a record enqueued before a rotation of the log has its samples in the head that is taken
 //! after that rotation.
 
+mod plan;
+
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,12 +22,12 @@ use roaring::RoaringBitmap;
 use saturn_model::{Fingerprint, Histogram, InOrder, Labels, ShardBatch, ShardId, TenantId};
 
 use crate::error::StorageError;
-use crate::exchange::hash::{SeriesHash, histogram_bits};
 use crate::head::activity::{Activity, Eviction, Idle, LIVE_FOR_MS};
 use crate::head::copy::HeadCopy;
+use crate::head::downsampling::Downsampling;
 use crate::head::histograms::{HistogramHead, HistogramRuns};
 use crate::head::index::{Dictionary, Index};
-use crate::head::lately::{Lately, Sums};
+use crate::head::lately::Lately;
 use crate::head::marks::Marks;
 use crate::head::room::{Room, SeriesLimit, SeriesLimits, Unstored};
 use crate::head::run::Run;
@@ -73,6 +76,7 @@ pub(crate) struct Head {
     /// What it was at earlier times.
     marks: Marks,
     lately: Lately,
+    pub(crate) downsampling: Downsampling,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -166,15 +170,18 @@ impl Shard {
     }
 
     /// Appends a checked batch: log record, then head. See the module's description. New series are taken as far as the
-    /// limits allow it; `is_full`: none at all.
+    /// limits allow it; `is_full`: none at all. `None` if the batch must be screened first (`late.rs`).
     pub(crate) fn append(
         &self,
-        batch: &ShardBatch,
+        (batch, screened): (&ShardBatch, Option<Downsampling>),
         wal: &Wal,
         limits: NoteLimits,
         (is_full, series): (bool, SeriesLimits),
-    ) -> Result<Appended, StorageError> {
+    ) -> Result<Option<Appended>, StorageError> {
         let mut head = self.head.lock();
+        if head.downsampling.concerns(batch) && screened != Some(head.downsampling) {
+            return Ok(None);
+        }
         let (mut plan, unstored, sums) = {
             let index = self.index.read();
             let mut room = Room::new(is_full, series, index.tenant(&batch.tenant));
@@ -185,7 +192,7 @@ impl Shard {
         if plan.is_empty() {
             // What is there already may still be on its way into the log.
             let logged = batch.has_notes();
-            return Ok(Appended { unknown, refused, logged, ..Appended::default() });
+            return Ok(Some(Appended { unknown, refused, logged, ..Appended::default() }));
         }
         let record = plan.encode().ok_or_else(|| StorageError::Invalid {
             reason: format!("a batch of {} samples is too large for the log", batch.sample_count()),
@@ -220,7 +227,7 @@ impl Shard {
         for metadata in plan.metadata {
             notes.add_metadata(&batch.tenant, metadata.clone(), limits, &mut appended.dropped);
         }
-        Ok(appended)
+        Ok(Some(appended))
     }
 
     /// Adds the exemplars and metadata to the plan that are new, of series that are known or get known with it.
@@ -368,7 +375,9 @@ impl Shard {
     /// Takes the live segments at start.
     pub(crate) fn restore_segments(&self, mut segments: Vec<Arc<Segment>>) {
         segments.sort_unstable_by_key(|segment| segment.key);
-        self.head.lock().segments = Arc::new(segments);
+        let mut head = self.head.lock();
+        head.downsampling.note(&segments);
+        head.segments = Arc::new(segments);
     }
 
     fn add_series(
@@ -436,6 +445,17 @@ impl Shard {
             head.latest().filter(|(_, at)| *at >= idle.now_ms - LIVE_FOR_MS).map(|(series, _)| series),
         );
         live.len()
+    }
+
+    /// Removes those of some series from memory that have no visible samples any more. Whether there were any. No flush may be running.
+    pub(crate) fn evict_deleted(&self, series: &RoaringBitmap) -> bool {
+        let mut head = self.head.lock();
+        let mut index = self.index.write();
+        let known = series & index.known();
+        let gone = &known - head.present(&known, i64::MIN, i64::MAX);
+        let is_any = !gone.is_empty();
+        head.remove_series(&mut index, gone);
+        is_any
     }
 
     /// The flush is durable: its segments replace what was set aside, in one step for readers.
@@ -507,14 +527,18 @@ impl Shard {
         Some(first)
     }
 
-    /// Makes segments that were not flushed from here visible to reads.
-    pub(crate) fn add_segments(&self, segments: Vec<Arc<Segment>>, kept: Vec<KeptSegment>) {
+    /// Makes a segment that was not flushed from here visible to reads.
+    pub(crate) fn add_segment(&self, segment: Arc<Segment>) {
         let mut head = self.head.lock();
-        KeptSegment::replace(Arc::make_mut(&mut head.kept), &[], kept);
-        segments.iter().for_each(|segment| head.lately.forget(segment.last_ms));
+        head.lately.forget(segment.last_ms);
         let live = Arc::make_mut(&mut head.segments);
-        live.extend(segments);
+        live.push(segment);
         live.sort_unstable_by_key(|segment| segment.key);
+    }
+
+    /// Samples up to this time come otherwise than by an append.
+    pub(crate) fn forget_lately(&self, last_ms: i64) {
+        self.head.lock().lately.forget(last_ms);
     }
 
     /// Sums of what came lately, see [`Lately::between`].
@@ -575,6 +599,7 @@ impl Shard {
             KeptSegment::replace(Arc::make_mut(&mut head.kept), kept_removed, kept_added);
         }
         head.tombstones = Arc::new(tombstones);
+        head.downsampling.note(&added);
         let live = Arc::make_mut(&mut head.segments);
         let gone: Vec<_> = live.extract_if(.., |segment| removed.contains(&segment.key)).collect();
         let is_merged = !added.is_empty();
@@ -638,6 +663,17 @@ impl Head {
         self.samples.run(ordinal).is_some() || !self.histograms.lacks(ordinal)
     }
 
+    /// Whether samples of a time range may wait for a flush.
+    pub(crate) fn touches(&self, range: &Range<i64>) -> bool {
+        let (start, end) = (range.start, range.end - 1);
+        self.flushing
+            .iter()
+            .map(|samples| &**samples)
+            .chain([&self.samples])
+            .any(|samples| samples.iter().any(|(_, run)| run.touches(start, end)))
+            || self.histograms.latest().any(|(ordinal, _)| self.histograms.touches(ordinal, start, end))
+    }
+
     /// The series of which samples wait for a flush, with the time of the latest; twice if it has some of both kinds.
     fn latest(&self) -> impl Iterator<Item = (u32, i64)> {
         let floats = self.samples.iter().filter_map(|(ordinal, run)| Some((ordinal, run.bounds()?.1)));
@@ -661,94 +697,15 @@ impl Head {
     fn evict(&mut self, index: &mut Index, idle: Idle) {
         let gone = self.idle_series(index, idle);
         self.activity.forget_old(idle);
+        self.remove_series(index, gone);
+    }
+
+    fn remove_series(&mut self, index: &mut Index, gone: RoaringBitmap) {
         if !gone.is_empty() {
             index.remove(&gone);
             self.known.retain(|known| !gone.contains(known.ordinal));
         }
         self.evicted |= gone;
-    }
-
-    /// Decides which parts of the batch to store, and sums up the hashes of their samples. Changes nothing.
-    fn plan<'a>(
-        &self,
-        batch: &'a ShardBatch,
-        tenant: Option<u32>,
-        room: &mut Room<'_, 'a>,
-    ) -> Result<(Plan<'a>, Unstored, Sums), StorageError> {
-        let first_new = self.next_ordinal;
-        let mut unstored = Unstored::default();
-        let mut sums = Sums::default();
-        let mut plan = Plan {
-            shard: batch.shard,
-            tenant: &batch.tenant,
-            first_new,
-            new_series: Vec::new(),
-            series: Vec::with_capacity(batch.series_count()),
-            timestamps: &batch.timestamps,
-            values: &batch.values,
-            histograms: Vec::with_capacity(batch.histograms.series.len()),
-            histogram_columns: &batch.histograms,
-            exemplars: Vec::new(),
-            metadata: Vec::new(),
-        };
-        let mut histograms = batch.histograms.series.iter().peekable();
-        let mut histograms_at = 0;
-        let mut new_ordinals: HashMap<Fingerprint, u32> = HashMap::new();
-        let mut labels = batch.labels.iter().peekable();
-        let (mut at, mut next) = (0, 0);
-        for (index, (fingerprint, count)) in
-            (0_u32..).zip(batch.fingerprints.iter().zip(&batch.sample_counts))
-        {
-            let range = at..at + *count as usize;
-            at = range.end;
-            let own_histograms =
-                histograms.next_if(|(i, _)| *i == index).map_or(0, |(_, count)| *count as usize);
-            let histogram_range = histograms_at..histograms_at + own_histograms;
-            histograms_at = histogram_range.end;
-            let own_labels = labels.next_if(|(i, _)| *i == index).map(|(_, labels)| labels);
-            let ordinal = match self.known.get_next(fingerprint.0, &mut next) {
-                Some(known) if Some(known.tenant) == tenant => known.ordinal,
-                Some(_) => {
-                    let reason = format!("series {fingerprint} does not belong to tenant {}", batch.tenant);
-                    return Err(StorageError::Invalid { reason });
-                }
-                None => match (new_ordinals.get(fingerprint), own_labels) {
-                    (Some(ordinal), _) => *ordinal,
-                    (None, Some(labels)) => {
-                        if let Err(limit) = room.take(labels) {
-                            unstored.refused.push((index, limit));
-                            continue;
-                        }
-                        let offset =
-                            u32::try_from(plan.new_series.len()).map_err(|_| too_many_series(batch))?;
-                        let ordinal = first_new.checked_add(offset).ok_or_else(|| too_many_series(batch))?;
-                        plan.new_series.push((*fingerprint, labels));
-                        new_ordinals.insert(*fingerprint, ordinal);
-                        ordinal
-                    }
-                    (None, None) => {
-                        unstored.unknown.push(index);
-                        continue;
-                    }
-                },
-            };
-            let series = SeriesHash::of(*fingerprint);
-            if !range.is_empty() {
-                for at in range.clone() {
-                    let (timestamp, value) = (batch.timestamps[at], batch.values[at]);
-                    sums.add(timestamp, series.sample(timestamp, value.to_bits()));
-                }
-                plan.series.push((ordinal, range));
-            }
-            if !histogram_range.is_empty() {
-                for at in histogram_range.clone() {
-                    let (timestamp, value) = (batch.histograms.timestamps[at], &batch.histograms.values[at]);
-                    sums.add(timestamp, series.sample(timestamp, histogram_bits(value)));
-                }
-                plan.histograms.push((ordinal, histogram_range));
-            }
-        }
-        Ok((plan, unstored, sums))
     }
 
     /// Adds histograms of a series. Returns how many of their times had none.
@@ -791,10 +748,4 @@ impl Head {
 
 fn to_i64(samples: usize) -> i64 {
     i64::try_from(samples).unwrap_or(i64::MAX)
-}
-
-fn too_many_series(batch: &ShardBatch) -> StorageError {
-    StorageError::Invalid {
-        reason: format!("shard {} cannot take new series: all its series numbers are in use", batch.shard),
-    }
 }

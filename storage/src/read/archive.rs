@@ -6,7 +6,9 @@ use saturn_model::{Selection, TimestampMs};
 
 use crate::engine::archive::ArchivedDay;
 use crate::engine::store::Store;
-use crate::segments::keys::SeriesKey;
+use crate::error::StorageError;
+use crate::segments::keys::{SeriesKey, Tombstone};
+use crate::segments::past;
 
 use super::{Look, Scan};
 
@@ -26,10 +28,10 @@ pub(crate) fn needs_archive(store: &Store, selection: &Selection) -> bool {
 impl Scan<'_> {
     /// Fetches what the archive has of the next series. If it does not answer, what is kept here is read instead, and the reader learns which
     /// time it misses.
-    pub(super) fn fetch_archived(&mut self) {
-        let Some(archive) = self.store.archive.get().filter(|_| self.look.is_at_all()) else { return };
+    pub(super) fn fetch_archived(&mut self) -> Result<(), StorageError> {
+        let Some(archive) = self.store.archive.get().filter(|_| self.look.is_at_all()) else { return Ok(()) };
         if self.at < self.fetched_to {
-            return;
+            return Ok(());
         }
         let next = &self.series[self.at..self.series.len().min(self.at + SERIES_TOGETHER)];
         let mut next_end = self.at + next.len();
@@ -42,29 +44,39 @@ impl Scan<'_> {
         for (place, source) in
             self.sources.iter_mut().enumerate().filter(|(_, source)| source.segment.is_thinned)
         {
-            (source.reader, source.is_unread) = (None, false);
+            (source.archived, source.is_unread) = (None, false);
             let segment = &source.segment;
             let of_day = next.iter().filter(|(_, ordinal)| segment.ordinals.contains(*ordinal));
             let mut series: Vec<SeriesKey> = of_day.map(|(key, _)| *key).collect();
             series.dedup();
             let day = TimestampMs(segment.key.window.start());
-            if !series.is_empty() && archive.revision(self.shard.id, day).is_some() {
-                places.push(place);
+            if let Some(deletions) =
+                archive.pending_deletions(self.shard.id, day).filter(|_| !series.is_empty())
+            {
+                places.push((place, deletions));
                 days.push(ArchivedDay { day, series });
             }
         }
         if days.is_empty() {
-            return;
+            return Ok(());
         }
         match archive.pages(self.shard.id, &days) {
             Ok(pages) => {
-                for (place, pages) in places.into_iter().zip(pages) {
+                for ((place, deletions), pages) in places.into_iter().zip(pages) {
+                    let tombstone = |deletion: &Selection| {
+                        let ordinals = past::matching(self.store, &self.shard, deletion)?;
+                        let (shard, first_ms, last_ms) = (self.shard.id, deletion.start.0, deletion.end.0);
+                        Ok(Arc::new(Tombstone { shard, number: u64::MAX, first_ms, last_ms, ordinals }))
+                    };
+                    let tombstones =
+                        deletions.iter().map(tombstone).collect::<Result<Vec<_>, StorageError>>()?;
                     let source = &mut self.sources[place];
-                    source.reader = Some(self.store.rocks.archived_reader(&source.segment, Arc::new(pages)));
+                    let reader = self.store.rocks.archived_reader(&source.segment, Arc::new(pages));
+                    source.archived = Some((reader, source.mask.and(tombstones)));
                 }
             }
             Err(error) => {
-                places.into_iter().for_each(|place| self.sources[place].is_unread = true);
+                places.into_iter().for_each(|(place, _)| self.sources[place].is_unread = true);
                 self.store.metrics.archive_failures.inc();
                 tracing::debug!(
                     error,
@@ -73,5 +85,6 @@ impl Scan<'_> {
                 );
             }
         }
+        Ok(())
     }
 }

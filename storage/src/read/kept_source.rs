@@ -26,6 +26,10 @@ impl Look {
         Self { windows, kind: windows.as_ref().and_then(Kind::for_windows) }
     }
 
+    pub(super) fn has_windows(self) -> bool {
+        self.windows.is_some()
+    }
+
     /// Whether it looks at each sample, and not only at some times.
     pub(super) fn is_at_all(self) -> bool {
         self.windows.is_some_and(|windows| windows.figure == Some(Figure::Values))
@@ -86,6 +90,13 @@ impl<'a> KeptSource<'a> {
             series: None,
             columns: SeriesColumns::default(),
         }
+    }
+
+    /// Sorts some places in `all` by the periods of their tiers.
+    pub(super) fn finest_first(all: &[Self], places: &[usize]) -> Vec<usize> {
+        let mut places = places.to_vec();
+        places.sort_by_key(|at| all[*at].kept.kind.shape().resolution(0).period_ms);
+        places
     }
 
     /// Whether it reads this segment.

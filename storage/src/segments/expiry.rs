@@ -9,34 +9,62 @@
 //! * If times were changed since the merge, a day can have series of which only some are too old. It is merged again, which
 //!   parts them.
 //!
-//! * If there is an archive, samples go only once it has them (`exchange/released.rs`). If disks get full, it can ask for days earlier.
+//! * A day is downsampled only once a quorum of its replicas agrees on it. If there is an archive, raw samples go only once they were read
+//!   back from it (`exchange/verified.rs`). If disks get full, the archive can ask for days earlier.
+//! * A day that cannot be compacted, because it is damaged or too dense, keeps its raw samples for as long as anything of it is kept.
 //!
 //! One synced write to `meta` changes the rows; then reads see it, and then the files go, as in a merge. After a crash in between, the
 //! next start removes the files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use saturn_model::ShardId;
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::exchange::released;
+use crate::exchange::verified;
 use crate::head::shard::Shard;
 use crate::segments::classes::Classes;
+use crate::segments::days;
 use crate::segments::keys::{KeptSegment, Scope, Segment, SegmentKey, Span, Window};
 use crate::segments::live::{Replacement, SegmentChange, apply, change, commit, sweep};
 use crate::segments::retention::{Cutoffs, Ladder, Retention, Settled};
 
+/// The scopes of shards that wait for a check, and whether that includes the agreement of the replicas.
+type Unchecked = BTreeMap<(ShardId, Scope), bool>;
+
 /// Drops what is not kept any more at `now_ms`.
 pub(crate) fn expire(store: &Store, now_ms: i64) -> Result<(), StorageError> {
+    let mut unchecked = Unchecked::new();
+    drop_expired(store, now_ms, &mut unchecked)?;
+    // Late samples are folded into a downsampled day once the archive has them.
+    for shard in store.all_shards() {
+        let ((segments, _), kept) = (shard.segments_and_tombstones(), shard.kept_segments());
+        for (scope, _) in days::by_day(&segments).filter(|(_, day)| days::has_late_samples(day, &kept)) {
+            unchecked.entry((shard.id, scope)).or_default();
+        }
+    }
+    let mut has_passed = false;
+    for ((shard, scope), needs_replicas) in unchecked {
+        let Some(shard) = store.known_shard(shard).filter(|_| !store.maintenance_stop.is_stopping()) else {
+            continue;
+        };
+        let is_agreed = !needs_replicas || verified::check_replicas(store, &shard, scope);
+        has_passed |= is_agreed && verified::check_archive(store, &shard, scope)?;
+    }
+    if has_passed { drop_expired(store, now_ms, &mut Unchecked::new()) } else { Ok(()) }
+}
+
+fn drop_expired(store: &Store, now_ms: i64, unchecked: &mut Unchecked) -> Result<(), StorageError> {
     let retention = store.retention();
-    compare_with_archive(store, &retention, now_ms)?;
     let _no_commit = store.next_segment.lock();
     if retention.is_for_ever() && store.archive.get().is_none() {
         store.metrics.retention_waiting.set(0);
         return sweep(store);
     }
     let shards = unsettled(store, &retention, now_ms);
-    let expired = drop_segments(store, &retention, &shards, now_ms);
+    let expired = drop_segments(store, &retention, &shards, (now_ms, unchecked));
     if expired.is_err() {
         store.settled.lock().clear();
     }
@@ -49,27 +77,6 @@ pub(crate) fn expire(store: &Store, now_ms: i64) -> Result<(), StorageError> {
         tracing::info!(segments = dropped, "retention dropped old samples");
     }
     sweep(store)
-}
-
-/// Reads days whose samples may go, while others can write.
-fn compare_with_archive(store: &Store, retention: &Retention, now_ms: i64) -> Result<(), StorageError> {
-    if store.archive.get().is_none() || retention.longest_span() < Span::Day {
-        return Ok(());
-    }
-    for shard in store.all_shards() {
-        let (segments, _) = shard.segments_and_tombstones();
-        let all = all_cutoffs(store, &shard, retention, now_ms);
-        let latest = all.iter().map(|cutoffs| cutoffs.samples).max();
-        let due = segments.iter().filter(|segment| !segment.is_thinned && latest >= Some(segment.end()));
-        let days: BTreeSet<Window> = due.map(|segment| Span::Day.first_window(segment.key.window)).collect();
-        for day in days {
-            if store.maintenance_stop.is_stopping() {
-                return Ok(());
-            }
-            released::compare(store, shard.id, day)?;
-        }
-    }
-    Ok(())
 }
 
 /// From when on which samples of a shard are kept, for each ladder.
@@ -111,11 +118,12 @@ fn drop_segments(
     store: &Store,
     retention: &Retention,
     shards: &[Arc<Shard>],
-    now_ms: i64,
+    (now_ms, unchecked): (i64, &mut Unchecked),
 ) -> Result<u64, StorageError> {
+    let _screening_waits = store.downsampling.lock();
     let (mut changes, mut waiting) = (Vec::new(), 0);
     for shard in shards {
-        let (change, of_shard) = drop_of_shard(store, retention, shard, now_ms)?;
+        let (change, of_shard) = drop_of_shard(store, retention, shard, (now_ms, unchecked))?;
         changes.extend(change);
         if of_shard > 0 {
             // The next round looks again.
@@ -157,7 +165,7 @@ fn drop_of_shard(
     store: &Store,
     retention: &Retention,
     shard: &Arc<Shard>,
-    now_ms: i64,
+    (now_ms, unchecked): (i64, &mut Unchecked),
 ) -> Result<(Option<SegmentChange>, i64), StorageError> {
     let (segments, _) = shard.segments_and_tombstones();
     let kept = shard.kept_segments();
@@ -177,43 +185,40 @@ fn drop_of_shard(
     }
     let Some(times) = times else { return Ok((None, 0)) };
     let classes = Classes::of(store, shard, retention, times)?;
-    let cutoffs_of = |segment: &Segment, is_alone: bool| -> Vec<Cutoffs> {
-        let of = |ladder: &Ladder| {
-            if is_alone {
-                retention.cutoffs(ladder, now_ms)
-            } else {
-                cutoffs(store, shard, retention, (ladder, now_ms))
-            }
-        };
-        classes.ladders(&segment.ordinals).iter().map(of).collect()
+    let longest = retention.longest_span();
+    let cutoffs_of = |ladder: &Ladder| match longest {
+        Span::Day => cutoffs(store, shard, retention, (ladder, now_ms)),
+        _ => retention.cutoffs(ladder, now_ms),
     };
     let (mut removed, mut thinned): (Vec<SegmentKey>, Vec<Arc<Segment>>) = (Vec::new(), Vec::new());
     let (mut waiting, mut divided) = (Vec::new(), Vec::new());
-    let longest = retention.longest_span();
-    for segment in segments.iter().filter(|segment| segment.end() <= times.1) {
-        let scope = Scope::of(longest, segment);
-        // No merge will keep samples of it, and no archive takes it.
-        let is_alone = longest < Span::Day || store.quarantine.lock().contains(&(shard.id, scope));
-        let cutoffs = cutoffs_of(segment, is_alone);
-        let is_old = |cutoff: i64| segment.end() <= cutoff;
-        let count = cutoffs.iter().filter(|cutoffs| is_old(cutoffs.samples)).count();
-        if count > 0 && !segment.is_thinned && !is_alone && released::must_wait(store, segment, now_ms) {
-            waiting.push(segment.key.window.start());
-        } else if cutoffs.iter().all(|cutoffs| is_old(cutoffs.everything)) {
-            removed.push(segment.key);
-        } else if segment.is_thinned || count == 0 {
-            // It stays as it is.
-        } else if count < cutoffs.len() {
-            waiting.push(segment.key.window.start());
-            if segment.span == longest {
-                divided.push((shard.id, scope));
+    for (day, of_day) in days::by_day(&segments) {
+        for segment in of_day.iter().filter(|segment| segment.end() <= times.1) {
+            let scope = Scope::of(longest.max(segment.span), segment);
+            let cutoffs: Vec<Cutoffs> = classes.ladders(&segment.ordinals).iter().map(cutoffs_of).collect();
+            let expired = cutoffs.iter().filter(|cutoffs| segment.end() <= cutoffs.samples).count();
+            let is_all_expired = cutoffs.iter().all(|cutoffs| segment.end() <= cutoffs.everything);
+            if segment.is_thinned || expired == 0 && !is_all_expired {
+                removed.extend(is_all_expired.then_some(segment.key));
+                continue;
             }
-        } else if is_alone {
-            removed.push(segment.key);
-        } else if KeptSegment::are_there(&kept, segment) {
-            removed.push(segment.key);
-            thinned.push(Arc::new(Segment { is_thinned: true, samples: 0, ..Segment::clone(segment) }));
-        } else {
+            let is_archived = || verified::is_archived(store, shard.id, scope, &segments);
+            if is_all_expired || expired == cutoffs.len() && longest < Span::Day {
+                if is_archived() {
+                    removed.push(segment.key);
+                    continue;
+                }
+                unchecked.entry((shard.id, scope)).or_default();
+            } else if expired < cutoffs.len() || !days::is_compacted(of_day, &kept) {
+                // A merge parts the series by their retention, and takes in the late samples that would otherwise end up in gaps.
+                divided.extend((segment.span == longest).then_some((shard.id, scope)));
+            } else if !is_archived() || !verified::is_agreed(store, shard.id, day, &segments) {
+                unchecked.insert((shard.id, day), true);
+            } else if close_for_appends(store, shard, day) {
+                removed.push(segment.key);
+                thinned.push(Arc::new(Segment { is_thinned: true, samples: 0, ..Segment::clone(segment) }));
+                continue;
+            }
             waiting.push(segment.key.window.start());
         }
     }
@@ -234,6 +239,17 @@ fn drop_of_shard(
     }
     let replacement = Replacement { removed, added: thinned, kept_removed: old, kept_added: Vec::new() };
     Ok((Some(change(store, Arc::clone(shard), replacement)), waiting))
+}
+
+/// Has appends into a day screened from now on, unless it has samples in memory, which a flush and a merge must take in first.
+fn close_for_appends(store: &Store, shard: &Shard, day: Scope) -> bool {
+    let mut head = shard.head.lock();
+    if head.touches(&day.range()) {
+        store.flush_signal.request();
+        return false;
+    }
+    head.downsampling.extend(day.end());
+    true
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@
 //! Deleted samples of days of which nothing else is left are removed here, too.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
@@ -15,9 +14,11 @@ use saturn_model::ShardId;
 use crate::codec::ThinnedPart;
 use crate::engine::store::Store;
 use crate::error::StorageError;
+use crate::exchange::kept_chunks::{self, ThinnedDay};
 use crate::head::shard::Shard;
 use crate::rocks::Blocks;
 use crate::segments::classes::Classes;
+use crate::segments::days;
 use crate::segments::kept::{Kept, Kind};
 use crate::segments::keys::{KeptSegment, Scope, Segment, SegmentKey, Span, Tombstone, Window};
 use crate::segments::live::{Replacement, apply, change, commit, sweep};
@@ -144,7 +145,22 @@ pub(crate) fn join_one(store: &Store, now_ms: Option<i64>) -> Result<Step, Stora
 fn begin(store: &Store, now_ms: Option<i64>) -> Result<Option<Job>, StorageError> {
     let mut next_segment = store.next_segment.lock();
     store.wal().check()?;
-    let (shards, quarantine) = (store.all_shards(), store.quarantine.lock().clone());
+    let (shards, mut quarantine) = (store.all_shards(), store.quarantine.lock().clone());
+    // A joined segment stands for all of its days, so each of them must be compacted first.
+    for shard in &shards {
+        let ((segments, tombstones), kept) = (shard.segments_and_tombstones(), shard.kept_segments());
+        // Deletions are exact in raw samples, and the next merge downsamples those again.
+        let has_deletions = |day: &[Arc<Segment>]| {
+            day.iter().any(|raw| {
+                !raw.is_thinned
+                    && raw.span == Span::Day
+                    && tombstones.iter().any(|hiding| hiding.concerns(raw))
+            })
+        };
+        let unsettled = days::by_day(&segments)
+            .filter(|(_, day)| days::has_unsettled_days(day, &kept) || has_deletions(day));
+        quarantine.extend(unsettled.map(|(_, day)| (shard.id, Scope::of(Span::Days32, &day[0]))));
+    }
     let is_sound =
         |shard: ShardId, window| !quarantine.contains(&(shard, Scope { span: Span::Days32, window }));
     let mut due: BTreeMap<(Kind, Window), bool> = BTreeMap::new();
@@ -194,31 +210,42 @@ fn join_shard(
     let series = past::in_key_order(store, shard, &ordinals, Blocks::ReadOnce)?;
     let mut readers: Vec<_> =
         kept.iter().map(|kept| (kept, store.rocks.segment_reader(&kept.segment, Blocks::ReadOnce))).collect();
-    let days: Vec<(&Arc<Segment>, Mask)> = days.iter().map(|day| (day, Mask::new(tombstones, day))).collect();
+    let all_kept = shard.kept_segments();
+    let with_deletions =
+        days.iter().filter(|day| day.is_thinned && tombstones.iter().any(|hiding| hiding.concerns(day)));
+    let mut with_deletions: Vec<_> = with_deletions
+        .map(|day| {
+            (day.key, Mask::new(tombstones, day), ThinnedDay::new(store, day, (&all_kept, tombstones)))
+        })
+        .collect();
     let (mut parts, mut joined): (Vec<ThinnedPart>, _) = (Vec::new(), Kept::default());
     for same in series.chunk_by(|a, b| a.0 == b.0) {
         parts.clear();
+        let ordinals = || same.iter().map(|(_, ordinal)| *ordinal);
+        let mut rewritten = Vec::new();
+        for (key, mask, day) in &mut with_deletions {
+            if let Some(ordinal) = day.ordinal_of(ordinals()).filter(|ordinal| mask.hides_some_of(*ordinal)) {
+                parts.extend(day.read(&same[0].0, ordinal)?.parts(job.kind).cloned());
+                rewritten.push(*key);
+            }
+        }
         for (of, reader) in &mut readers {
-            if same.iter().any(|(_, ordinal)| of.segment.ordinals.contains(*ordinal)) {
-                // The days of the series that are in this segment.
-                let own = days.iter().filter(|(day, _)| of.is_of(day)).filter_map(|(day, mask)| {
-                    let (_, ordinal) = same.iter().find(|(_, ordinal)| day.ordinals.contains(*ordinal))?;
-                    Some((&***day, mask, *ordinal))
-                });
-                let own: Vec<(&Segment, &Mask, u32)> = own.collect();
+            if ordinals().any(|ordinal| of.segment.ordinals.contains(ordinal)) {
+                let has_series = |day: &Segment| ordinals().any(|ordinal| day.ordinals.contains(ordinal));
+                let own = days
+                    .iter()
+                    .filter(|day| of.is_of(day) && has_series(day) && !rewritten.contains(&day.key));
+                let own: Vec<&Arc<Segment>> = own.collect();
                 reader.copy_chunks(&same[0].0, |chunk| {
-                    let times = &chunk.timestamps;
-                    let visible = own.iter().flat_map(|(day, mask, ordinal)| {
-                        mask.visible_of_day(*ordinal, times, day, job.kind.shape())
-                    });
-                    let mut ranges: Vec<Range<usize>> = Vec::new();
-                    for range in visible {
-                        match ranges.last_mut().filter(|before| before.end == range.start) {
-                            Some(before) => before.end = range.end,
-                            None => ranges.push(range),
+                    let first = parts.len();
+                    let of_days = own.iter().map(|day| chunk.between(day.key.window.start(), day.end()));
+                    for part in of_days.filter(|part| !part.range.is_empty()) {
+                        match parts[first..].last_mut().filter(|before| before.range.end == part.range.start)
+                        {
+                            Some(before) => before.range.end = part.range.end,
+                            None => parts.push(part),
                         }
                     }
-                    parts.extend(ranges.into_iter().map(|range| ThinnedPart { range, ..chunk.clone() }));
                 })?;
             }
         }
@@ -230,9 +257,7 @@ fn join_shard(
         let mut number = 0;
         for (parts, of_histograms) in [(floats, false), (histograms, true)] {
             if !parts.is_empty() {
-                let damaged =
-                    || store.rocks.inconsistent(format!("kept samples of shard {} are damaged", shard.id));
-                joined.join(&parts, of_histograms).ok_or_else(damaged)?;
+                joined.join(&parts, of_histograms).ok_or_else(|| kept_chunks::damaged(store, shard.id))?;
                 number = writer.push_kept((same[0].0, number), same[0].1, &joined)?;
                 same[1..].iter().for_each(|(_, ordinal)| writer.add_ordinal(*ordinal));
             }

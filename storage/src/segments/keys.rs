@@ -481,6 +481,11 @@ impl Scope {
         self.window.start() + self.span.ms()
     }
 
+    /// Its milliseconds.
+    pub(crate) fn range(self) -> std::ops::Range<i64> {
+        self.window.start()..self.end()
+    }
+
     pub(crate) fn holds(self, segment: &Segment) -> bool {
         segment.span <= self.span && self == Self::of(self.span, segment)
     }

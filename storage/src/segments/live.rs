@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering;
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::exchange::released;
+use crate::exchange::verified;
 use crate::head::shard::Shard;
+use crate::rocks::IndexWrite;
 use crate::segments::keys::{KeptSegment, Scope, Segment, SegmentKey, Span, Tombstone, Window};
 use crate::segments::past;
 use saturn_model::ShardId;
@@ -54,7 +55,7 @@ pub(crate) fn change(store: &Store, shard: Arc<Shard>, replacement: Replacement)
         left.iter().filter(|segment| tombstone.concerns(segment)).any(|segment| {
             !segment.is_thinned
                 || kept_left.iter().any(|kept| kept.is_hidden_by(tombstone, segment))
-                || released::has_deleted(store, &shard, segment)
+                || verified::lacks_deletions(store, &shard)
         })
     });
     SegmentChange { shard, removed, added, kept_removed, kept_added, tombstones, forgotten }
@@ -62,7 +63,15 @@ pub(crate) fn change(store: &Store, shard: Arc<Shard>, replacement: Replacement)
 
 /// Makes changes durable, in one step.
 pub(crate) fn commit(store: &Store, changes: &[SegmentChange]) -> Result<(), StorageError> {
-    let mut index = Vec::new();
+    commit_with(store, changes, Vec::new())
+}
+
+/// [`commit`] with additions to the index.
+pub(crate) fn commit_with(
+    store: &Store,
+    changes: &[SegmentChange],
+    mut index: Vec<IndexWrite>,
+) -> Result<(), StorageError> {
     for change in changes {
         past::rows_removed(store, &change.shard, &change.removed, &change.added, &mut index)?;
     }

@@ -17,6 +17,17 @@ impl Mask {
         Self(tombstones.iter().filter(|tombstone| tombstone.concerns(segment)).cloned().collect())
     }
 
+    /// The same with further tombstones.
+    pub(crate) fn and(&self, others: impl IntoIterator<Item = Arc<Tombstone>>) -> Self {
+        Self(self.0.iter().cloned().chain(others).collect())
+    }
+
+    /// The deleted time ranges of a series, both ends included.
+    pub(crate) fn ranges(&self, ordinal: u32) -> impl Iterator<Item = (i64, i64)> {
+        let own = self.0.iter().filter(move |tombstone| tombstone.ordinals.contains(ordinal));
+        own.map(|tombstone| (tombstone.first_ms, tombstone.last_ms))
+    }
+
     /// Whether a series may have hidden samples.
     pub(crate) fn hides_some_of(&self, ordinal: u32) -> bool {
         self.0.iter().any(|tombstone| tombstone.ordinals.contains(ordinal))
@@ -39,20 +50,6 @@ impl Mask {
         for piece in left.into_iter().filter(|piece| !piece.is_empty()) {
             each(&timestamps[piece.clone()], &values[piece]);
         }
-    }
-
-    /// Where in kept samples with these times those of a day are that nobody deleted.
-    pub(crate) fn visible_of_day(
-        &self,
-        ordinal: u32,
-        timestamps: &[i64],
-        day: &Segment,
-        shape: Shape,
-    ) -> Vec<Range<usize>> {
-        let from = timestamps.partition_point(|time| *time < day.key.window.start());
-        let to = timestamps.partition_point(|time| *time < day.end());
-        let visible = self.visible_periods(ordinal, &timestamps[from..to], shape);
-        visible.into_iter().map(|range| from + range.start..from + range.end).collect()
     }
 
     /// What is left of kept samples: periods of which nothing was deleted.

@@ -34,9 +34,12 @@ use saturn_model::{SeriesColumns, ShardId};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
+use crate::exchange::{kept_chunks, verified};
 use crate::head::shard::Shard;
 use crate::rocks::Blocks;
 use crate::segments::classes::Classes;
+use crate::segments::days;
+use crate::segments::fold::Fold;
 use crate::segments::kept::{Kept, Kind};
 use crate::segments::keys::{
     KeptSegment, Scope, Segment, SegmentKey, SeriesKey, Span, Tombstone, WINDOW_MS, Window,
@@ -45,6 +48,7 @@ use crate::segments::live::{Replacement, SegmentChange, apply, change, commit, s
 use crate::segments::mask::Mask;
 use crate::segments::past;
 use crate::segments::retention::{Ladder, Retention};
+use crate::segments::tiers::is_counter_name;
 use crate::segments::writer::{LazyTable, SERIES_SAMPLES_MAX, Samples, SegmentWriter};
 
 /// Segments of one shard and window beyond which they are merged even while the window is open; and segments that
@@ -70,16 +74,25 @@ struct Input {
     shard: Arc<Shard>,
     segments: Vec<Arc<Segment>>,
     tombstones: Arc<Vec<Arc<Tombstone>>>,
+    /// In the merge of a day: its downsampled segments, into which late samples are folded.
+    downsampled: Vec<Arc<Segment>>,
 }
 
 impl Input {
     /// Whether all of it is still there.
-    fn is_live(&self) -> bool {
+    fn is_live(&self, scope: Scope) -> bool {
         let (live, _) = self.shard.segments_and_tombstones();
+        if downsampled_in(&live, scope) != self.downsampled {
+            return false;
+        }
         let live: HashSet<SegmentKey> =
             live.iter().filter(|segment| !segment.is_thinned).map(|segment| segment.key).collect();
         self.segments.iter().all(|segment| live.contains(&segment.key))
     }
+}
+
+fn downsampled_in(segments: &[Arc<Segment>], scope: Scope) -> Vec<Arc<Segment>> {
+    if scope.span == Span::Day { days::downsampled_of(segments, scope.window) } else { Vec::new() }
 }
 
 /// One merge.
@@ -95,9 +108,23 @@ struct Job {
 
 impl Job {
     /// Of its tables: for each ladder one with all samples, and one for each kind of kept samples, because these go later.
-    fn numbers(&self) -> Range<u64> {
+    fn shared_numbers(&self) -> Range<u64> {
         let tables: usize = self.ladders.iter().map(|ladder| 1 + ladder.kinds(self.scope.span).len()).sum();
         self.number..self.number + tables as u64
+    }
+
+    /// The first number of an input's own tables, for its folded samples.
+    fn fold_number(&self, input: usize) -> u64 {
+        let before = self.inputs[..input].iter().filter(|input| !input.downsampled.is_empty()).count();
+        self.shared_numbers().end + before as u64 * kept_chunks::NUMBERS
+    }
+
+    fn numbers(&self) -> Range<u64> {
+        self.number..self.fold_number(self.inputs.len())
+    }
+
+    fn is_live(&self) -> bool {
+        self.inputs.iter().all(|input| input.is_live(self.scope))
     }
 }
 
@@ -176,7 +203,7 @@ fn merge_next(store: &Store, due: Due) -> Result<Step, StorageError> {
         Err(Failure::Gone) => {
             job.numbers().try_for_each(|number| store.rocks.remove_table(job.scope.window, number))?;
         }
-        Err(Failure::OfShard(_, StorageError::Corrupt { .. })) if !job.inputs.iter().all(Input::is_live) => {}
+        Err(Failure::OfShard(_, StorageError::Corrupt { .. })) if !job.is_live() => {}
         Err(Failure::OfShard(shard, error @ StorageError::Corrupt { .. })) => {
             tracing::error!(
                 error = &error as &dyn std::error::Error,
@@ -242,16 +269,25 @@ fn begin(store: &Store, due: Due) -> Result<Option<Job>, StorageError> {
 
 /// Of what is due, that with the most segments of one shard, and what to merge there.
 fn choose(store: &Store, due: Due, next_segment: u64) -> Option<(Scope, Vec<Input>)> {
-    let quarantine = store.quarantine.lock().clone();
-    let (divided, retention) = (store.divided.lock().clone(), store.retention());
+    let mut quarantine = store.quarantine.lock().clone();
+    let (mut divided, retention) = (store.divided.lock().clone(), store.retention());
     let mut wanted: HashMap<Scope, Vec<ShardId>> = HashMap::new();
     let mut hidden: HashSet<Scope> = HashSet::new();
     let mut inputs = Vec::new();
     let mut dropped = store.dropped.lock();
     let mut beside_dropped: HashMap<Scope, u64> = HashMap::new();
     for shard in store.all_shards() {
-        let (segments, tombstones) = shard.segments_and_tombstones();
-        let segments: Vec<_> = segments.iter().filter(|segment| !segment.is_thinned).cloned().collect();
+        let (all, tombstones) = shard.segments_and_tombstones();
+        let kept = shard.kept_segments();
+        for (scope, day) in days::by_day(&all).filter(|(_, day)| days::has_late_samples(day, &kept)) {
+            // The archive gets late samples only as long as they are raw.
+            if !verified::is_archived(store, shard.id, scope, &all) {
+                quarantine.insert((shard.id, scope));
+            } else if days::has_unsettled_days(day, &kept) {
+                divided.insert((shard.id, scope));
+            }
+        }
+        let segments: Vec<_> = all.iter().filter(|segment| !segment.is_thinned).cloned().collect();
         for segment in &segments {
             let scope = Scope::of(segment.span, segment);
             if dropped.contains_key(&scope) {
@@ -262,7 +298,6 @@ fn choose(store: &Store, due: Due, next_segment: u64) -> Option<(Scope, Vec<Inpu
             let (longest, ladders) = (retention.longest_span(), retention.ladders().len());
             let is_sound = |scope: Scope| !quarantine.contains(&(shard.id, scope));
             let is_divided = |scope: Scope| divided.contains(&(shard.id, scope));
-            let kept = shard.kept_segments();
             let found = (&segments[..], &kept[..]);
             for scope in
                 wanted_scopes(found, (longest, ladders), (now_ms, next_segment), is_sound, is_divided)
@@ -276,7 +311,7 @@ fn choose(store: &Store, due: Due, next_segment: u64) -> Option<(Scope, Vec<Inpu
                 hidden.insert(scope);
             }
         }
-        inputs.push(Input { shard, segments, tombstones });
+        inputs.push((shard, all, segments, tombstones));
     }
     // If no shard has other segments here, these go as a whole, or in a larger scope.
     dropped.retain(|scope, _| beside_dropped.contains_key(scope));
@@ -289,15 +324,15 @@ fn choose(store: &Store, due: Due, next_segment: u64) -> Option<(Scope, Vec<Inpu
     // A table is removed once no shard needs it. So if it has hidden samples, all of its shards are rewritten;
     // otherwise the space would not be freed.
     let mut jobs: BTreeMap<Scope, Vec<Input>> = BTreeMap::new();
-    for Input { shard, segments, tombstones } in inputs {
+    for (shard, all, segments, tombstones) in inputs {
         let of_shard = wanted.iter().filter(|(_, shards)| shards.binary_search(&shard.id).is_ok());
         let scopes: HashSet<Scope> =
             of_shard.map(|(scope, _)| *scope).chain(hidden.iter().copied()).collect();
         for scope in scopes.into_iter().filter(|scope| !quarantine.contains(&(shard.id, *scope))) {
             let segments: Vec<_> = segments.iter().filter(|segment| scope.holds(segment)).cloned().collect();
             if !segments.is_empty() {
-                let input =
-                    Input { shard: Arc::clone(&shard), segments, tombstones: Arc::clone(&tombstones) };
+                let (shard, tombstones) = (Arc::clone(&shard), Arc::clone(&tombstones));
+                let input = Input { shard, segments, tombstones, downsampled: downsampled_in(&all, scope) };
                 jobs.entry(scope).or_default().push(input);
             }
         }
@@ -361,9 +396,6 @@ fn is_worth_merging(group: &[&Arc<Segment>], (span, segments_max): (Span, usize)
         || late.iter().any(is_old)
 }
 
-/// The merged segments of a shard, and those of what is kept of its samples.
-type Merged = (Vec<Arc<Segment>>, Vec<KeptSegment>);
-
 /// Writes the samples of a shard that are kept for the same times.
 struct Writers<'t, 'a> {
     all: SegmentWriter<'t, 'a>,
@@ -371,15 +403,15 @@ struct Writers<'t, 'a> {
 }
 
 impl Writers<'_, '_> {
-    fn finish(self, merged: &mut Merged) -> Result<(), StorageError> {
+    fn finish(self, merged: &mut Replacement) -> Result<(), StorageError> {
         let kept = self
             .kept
             .into_iter()
             .map(|(kind, writer)| Ok(KeptSegment { kind, segment: Arc::new(writer.finish_kept()?) }));
         let kept = kept.collect::<Result<Vec<_>, StorageError>>()?;
         if let Some(all) = self.all.finish()? {
-            merged.0.push(Arc::new(all));
-            merged.1.extend(kept);
+            merged.added.push(Arc::new(all));
+            merged.kept_added.extend(kept);
         }
         Ok(())
     }
@@ -388,11 +420,11 @@ impl Writers<'_, '_> {
 fn merge(store: &Store, job: &Job) -> Result<(), Failure> {
     let Job { scope, inputs, ladders, .. } = job;
     let Scope { span, window } = *scope;
-    let numbers = job.numbers();
+    let numbers = job.shared_numbers();
     let table = |number| LazyTable::new(&store.rocks, store.table_path(window, number), window);
     let mut tables: Vec<LazyTable<'_>> = numbers.clone().map(table).collect();
-    let mut merged: Vec<Merged> = Vec::with_capacity(inputs.len());
-    for input in inputs {
+    let (mut merged, mut folded_paths) = (Vec::with_capacity(inputs.len()), Vec::new());
+    for (at, input) in inputs.iter().enumerate() {
         let key = |segment| SegmentKey { window, segment, shard: input.shard.id };
         let mut writers = tables
             .iter_mut()
@@ -404,19 +436,30 @@ fn merge(store: &Store, job: &Job) -> Result<(), Failure> {
             kept: ladder.kinds(span).iter().map(|kind| (*kind, next())).collect(),
         };
         let writers = ladders.iter().map(of_ladder).collect();
-        merged.push(merge_shard(store, job, input, writers)?);
+        let of_shard = |error| Failure::OfShard(input.shard.id, error);
+        let mut fold =
+            Fold::new(store, &input.shard, &input.downsampled, &input.tombstones).map_err(of_shard)?;
+        let mut replacement = merge_shard(store, job, input, (writers, &mut fold))?;
+        let (folded, replaced) = fold.finish((window, job.fold_number(at))).map_err(of_shard)?;
+        let (changed, left) = days::without_series(&input.downsampled, &replaced);
+        replacement.removed = input.segments.iter().map(|segment| segment.key).chain(changed).collect();
+        replacement.added.extend(left.into_iter().chain(folded.segments));
+        replacement.kept_added.extend(folded.kept);
+        folded_paths.extend(folded.paths);
+        merged.push(replacement);
     }
     store.failpoint("merge: pages written")?;
     let finished = tables.into_iter().map(LazyTable::finish).collect::<Result<Vec<_>, _>>()?;
-    let (paths, bytes): (Vec<_>, Vec<_>) = finished.into_iter().flatten().unzip();
+    let (mut paths, bytes): (Vec<_>, Vec<_>) = finished.into_iter().flatten().unzip();
+    paths.extend(folded_paths);
     if !paths.is_empty() {
         store.failpoint("merge: table finished")?;
         store.rocks.ingest(paths)?;
         store.metrics.merged_bytes.inc_by(bytes.iter().sum());
     }
     store.failpoint("merge: ingested")?;
-    let samples: u64 = merged.iter().flat_map(|(merged, _)| merged).map(|segment| segment.samples).sum();
-    finish(store, inputs, merged)?;
+    let samples: u64 = merged.iter().flat_map(|merged| &merged.added).map(|segment| segment.samples).sum();
+    finish(store, job, merged)?;
     let mut divided = store.divided.lock();
     inputs.iter().for_each(|input| _ = divided.remove(&(input.shard.id, *scope)));
     store.metrics.merged_samples.inc_by(samples);
@@ -424,29 +467,24 @@ fn merge(store: &Store, job: &Job) -> Result<(), Failure> {
 }
 
 /// Steps 3 and 4 of the module's description.
-fn finish(store: &Store, inputs: &[Input], merged: Vec<Merged>) -> Result<(), Failure> {
+fn finish(store: &Store, job: &Job, merged: Vec<Replacement>) -> Result<(), Failure> {
     let _no_flush = store.next_segment.lock();
-    if !inputs.iter().all(Input::is_live) {
+    if !job.is_live() {
         return Err(Failure::Gone);
     }
-    let changes: Vec<SegmentChange> = inputs
-        .iter()
-        .zip(merged)
-        .map(|(input, (added, kept_added))| {
-            let removed = input.segments.iter().map(|segment| segment.key).collect();
-            // There may be more segments and tombstones than when the merge began.
-            let replacement = Replacement { removed, added, kept_added, ..Replacement::default() };
-            change(store, Arc::clone(&input.shard), replacement)
-        })
-        .collect();
+    // There may be more segments and tombstones than when the merge began.
+    let changes =
+        job.inputs.iter().zip(merged).map(|(input, merged)| change(store, Arc::clone(&input.shard), merged));
+    let changes: Vec<SegmentChange> = changes.collect();
     commit(store, &changes)?;
     store.failpoint("merge: committed")?;
     apply(store, changes);
+    // Folding changes how the samples of a window are stored, and so its digest.
+    if job.inputs.iter().any(|input| !input.downsampled.is_empty()) {
+        store.known_windows.forget_all();
+    }
     Ok(())
 }
-
-/// Ends of names that say that a metric is a counter.
-const COUNTER_SUFFIXES: [&str; 4] = ["_total", "_sum", "_count", "_bucket"];
 
 /// The metric of the series before. Series of one metric are neighbours, so its name is read once.
 #[derive(Default)]
@@ -469,19 +507,10 @@ impl Metric {
         }
         let described = past::describe(store, shard, &RoaringBitmap::from_iter([ordinal]))?;
         let name = described.first().map_or("", |series| series.labels.metric_name());
-        let is_counter = COUNTER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
+        let is_counter = is_counter_name(name);
         self.known = Some((hash, is_counter));
         Ok(is_counter)
     }
-}
-
-/// Series of which only kept samples are left on this day. What came of them since is older than retention allows.
-fn thinned_on(shard: &Shard, scope: Scope) -> RoaringBitmap {
-    let (segments, _) = shard.segments_and_tombstones();
-    let thinned = segments.iter().filter(|segment| {
-        segment.is_thinned && Scope::of(Span::Day, segment).window == Span::Day.first_window(scope.window)
-    });
-    thinned.fold(RoaringBitmap::new(), |series, segment| series | &segment.ordinals)
 }
 
 /// Writes the merged samples of one shard.
@@ -489,15 +518,14 @@ fn merge_shard(
     store: &Store,
     job: &Job,
     input: &Input,
-    mut writers: Vec<Writers<'_, '_>>,
-) -> Result<Merged, Failure> {
+    (mut writers, fold): (Vec<Writers<'_, '_>>, &mut Fold<'_>),
+) -> Result<Replacement, Failure> {
     let of_shard = |error| Failure::OfShard(input.shard.id, error);
     let everything: RangeInclusive<i64> = i64::MIN..=i64::MAX;
     let mut ordinals = RoaringBitmap::new();
     for segment in &input.segments {
         ordinals |= &segment.ordinals;
     }
-    ordinals -= thinned_on(&input.shard, job.scope);
     let times = (job.scope.window.start(), job.scope.end());
     let classes = Classes::of(store, &input.shard, &job.retention, times).map_err(of_shard)?;
     let place = |ordinal: u32| {
@@ -528,6 +556,7 @@ fn merge_shard(
                 return Err(Failure::TooDense(input.shard.id));
             }
         }
+        fold.apply(key, &mut columns).map_err(of_shard)?;
         let writers = &mut writers[place(same[0].1)];
         if !columns.is_empty() {
             writers.all.push(key, same[0].1, Samples::of(&columns))?;
@@ -550,7 +579,7 @@ fn merge_shard(
             }
         }
     }
-    let mut merged = Merged::default();
+    let mut merged = Replacement::default();
     writers.into_iter().try_for_each(|writers| writers.finish(&mut merged))?;
     Ok(merged)
 }

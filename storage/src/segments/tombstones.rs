@@ -100,7 +100,26 @@ fn carry_out(store: &Store, orders: Vec<Order>, deleted: &[(ShardId, u64)]) -> R
     for (shard, through) in deleted {
         store.shard(*shard).set_deleted_through(*through);
     }
+    if concerns {
+        evict_deleted(store, &orders, &mut next_segment)?;
+    }
     Ok(series)
+}
+
+/// Removes series without samples from memory, so that they leave listings and no longer count against limits.
+fn evict_deleted(store: &Store, orders: &[Order], next_segment: &mut u64) -> Result<(), StorageError> {
+    let mut is_any = false;
+    for Order { shard, selections } in orders {
+        for selection in selections {
+            is_any |= shard.evict_deleted(&past::matching(store, shard, selection)?);
+        }
+    }
+    store.count_series();
+    // A flush records which series are in memory. If it fails, the next one does.
+    if is_any && let Err(error) = flush::flush_locked(store, next_segment) {
+        tracing::debug!(error = &error as &dyn std::error::Error, "cannot flush after a deletion");
+    }
+    Ok(())
 }
 
 /// The tombstone that hides the shard's matching samples in segments below `number`, if there are any.

@@ -21,7 +21,7 @@ use crate::segments::page::{CHUNK_SAMPLES_MAX, FinishedPage, PageWriter};
 pub(crate) const SERIES_SAMPLES_MAX: usize = if cfg!(test) { 20_000 } else { 7_200_000 };
 
 /// Kept samples of one chunk: a week of half-hours. Whoever reads a day decodes little more.
-const KEPT_SAMPLES_MAX: usize = 1024;
+pub(crate) const KEPT_SAMPLES_MAX: usize = 1024;
 
 /// Samples of one series, of either kind: times strictly ascending, none of them in both.
 #[derive(Clone, Copy, Debug, Default)]

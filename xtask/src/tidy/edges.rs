@@ -21,7 +21,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("cluster", &["replication", "ring", "storage", "proto", "model"]),
     ("query-frontend", &["promql", "model"]),
     ("ruler", &["promql", "model"]),
-    ("archive", &["model"]),
+    ("archive", &["storage", "ring", "model"]),
     ("agent", &["proto", "model"]),
     ("ctl", &["promql", "proto", "ruler", "storage", "archive", "ring", "model"]),
     (

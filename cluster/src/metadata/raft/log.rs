@@ -14,9 +14,9 @@ use super::types::{GroupId, Types, Voter};
 use crate::membership::levels::Spoken;
 
 /// Row of the vote.
-const VOTE: u8 = 0;
+pub(super) const VOTE: u8 = 0;
 /// Row of the last entry that was purged.
-const PURGED: u8 = 1;
+pub(super) const PURGED: u8 = 1;
 
 /// See the module's description. Cloning shares everything.
 #[derive(Clone)]

@@ -22,7 +22,7 @@ use crate::membership::levels::Spoken;
 use crate::steps;
 
 /// Row of the state.
-const STATE: u8 = 2;
+pub(super) const STATE: u8 = 2;
 
 type Failure = StorageError<Voter>;
 type Membership = StoredMembership<Voter, openraft::EmptyNode>;

@@ -11,13 +11,15 @@ use saturn_model::{Memory, ShardId, TakenMemory, TimestampMs, WINDOW_MS};
 use saturn_proto::{WireError, convert, peer};
 use saturn_replication::ShardRefusal;
 use saturn_ring::Epoch;
-use saturn_storage::{EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX, ExportCursor, ExportScope, StorageError};
+use saturn_storage::{
+    DayDigest, EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX, ExportCursor, ExportScope, StorageError,
+};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{WindowDigests, Windows};
+use super::{DayDigests, WindowDigests, Windows};
 use crate::peers::replica::Replica;
 use crate::peers::wire;
 use crate::steps;
@@ -83,13 +85,14 @@ pub(crate) fn digest_request_from(
     message: &peer::ShardDigestRequest,
 ) -> Result<((ShardId, Epoch), Windows), WireError> {
     let starts = message.start_ms.iter().map(|start| TimestampMs(*start)).collect();
+    let days = message.day_ms.iter().map(|day| TimestampMs(*day)).collect();
     let slice_ms = if message.slice_ms == 0 { WINDOW_MS } else { message.slice_ms };
     let windows =
-        Windows { starts, until: TimestampMs(message.until_ms), slice_ms, settled: message.settled };
+        Windows { starts, until: TimestampMs(message.until_ms), slice_ms, settled: message.settled, days };
     Ok((shard_from(message.shard.as_ref())?, windows))
 }
 
-/// The windows of which this node may have samples of a shard, for another node that compares.
+/// The windows of which this node may have samples of a shard, for another node that compares. Blocks.
 pub(crate) fn list_windows(
     replica: &Replica,
     message: &peer::ListWindowsRequest,
@@ -97,12 +100,13 @@ pub(crate) fn list_windows(
     let (shard, epoch) = shard_from(message.shard.as_ref())?;
     Ok(match replica.check_source(shard, epoch) {
         Ok(()) => {
-            let windows = replica.engine.windows_on_disk(shard);
-            peer::ListWindowsReply { start_ms: windows.iter().map(|start| start.0).collect(), refusal: None }
+            let starts = |windows: Vec<TimestampMs>| windows.into_iter().map(|start| start.0).collect();
+            let (changed, marker) = replica.engine.changed_windows(shard, message.changed_since);
+            let start_ms = starts(replica.engine.windows_on_disk(shard));
+            peer::ListWindowsReply { start_ms, changed_ms: starts(changed), marker, refusal: None }
         }
         Err(refusal) => {
-            let refusal = Some(wire::refusal_message(refusal));
-            peer::ListWindowsReply { start_ms: Vec::new(), refusal }
+            peer::ListWindowsReply { refusal: Some(wire::refusal_message(refusal)), ..Default::default() }
         }
     })
 }
@@ -239,7 +243,7 @@ fn bounded(bytes: Vec<u8>) -> Result<Vec<u8>, Stopped> {
 }
 
 /// What replicas compare of a window's digest.
-pub(crate) fn hash_of(digest: &[u64; 256]) -> [u8; 32] {
+fn hash_of(digest: &[u64; 256]) -> [u8; 32] {
     digest.iter().fold(Sha256::new(), |hash, sum| hash.chain_update(sum.to_le_bytes())).finalize().into()
 }
 
@@ -274,6 +278,16 @@ pub(super) fn digests(
     Ok(digests)
 }
 
+/// The digests of the wanted days, and of the downsampled days among whole windows. Blocks.
+pub(super) fn day_digests(
+    replica: &Replica,
+    shard: ShardId,
+    windows: &Windows,
+) -> Result<DayDigests, StorageError> {
+    let days = windows.with_downsampled_days(&replica.engine, shard).days;
+    days.into_iter().map(|day| Ok((day, replica.engine.day_digest(shard, day)?))).collect()
+}
+
 /// Blocking work: runs off the async threads, and keeps its permit until it ends, even if the caller is gone.
 async fn digest_reply(
     replica: Replica,
@@ -285,18 +299,30 @@ async fn digest_reply(
         let _permit = permit;
         replica.check_source(shard, epoch)?;
         let lacking = replica.check_whole(shard).is_err();
-        let digests = digests(&replica, shard, &windows).map_err(|e| ShardRefusal::Failed(e.to_string()))?;
-        Ok((digests, lacking))
+        let failed = |error: StorageError| ShardRefusal::Failed(error.to_string());
+        Ok((
+            digests(&replica, shard, &windows).map_err(failed)?,
+            day_digests(&replica, shard, &windows).map_err(failed)?,
+            lacking,
+        ))
     };
     let computed = tokio::task::spawn_blocking(compute).await;
     match computed.unwrap_or_else(|e| Err(ShardRefusal::Failed(format!("the digest task failed: {e}")))) {
-        Ok((digests, lacking)) => {
+        Ok((digests, days, lacking)) => {
             let message = |(start, hash): (TimestampMs, [u8; 32])| peer::WindowDigest {
                 start_ms: start.0,
                 sha256: bytes::Bytes::copy_from_slice(&hash),
             };
             let windows = digests.into_iter().map(message).collect();
-            peer::ShardDigestReply { windows, lacking, refusal: None }
+            let day = |(start, DayDigest { counts, downsampled, raw }): (TimestampMs, DayDigest)| {
+                peer::DayDigest { start_ms: start.0, counts, downsampled, raw }
+            };
+            peer::ShardDigestReply {
+                windows,
+                days: days.into_iter().map(day).collect(),
+                lacking,
+                refusal: None,
+            }
         }
         Err(refusal) => {
             let refusal = Some(wire::refusal_message(refusal));

@@ -25,7 +25,7 @@ use super::*;
 use crate::clock::Clock;
 use crate::membership::durability::Positions;
 use crate::membership::gossip::View;
-use crate::membership::identity::Role;
+use crate::membership::identity::{DataDir, Role};
 use crate::membership::levels::Spoken;
 use crate::membership::neighbours::Neighbours;
 use crate::metadata::authority::Authority;
@@ -33,6 +33,7 @@ use crate::metadata::raft::{Control, Groups, Voter};
 use crate::peers::clients::Connections;
 use crate::peers::replica::{Admission, Replica};
 use crate::peers::rpc_auth::Token;
+use crate::recovery::Participant;
 use crate::service::PeerService;
 use crate::shards::moves::Mover;
 use crate::stage::{Serving, Stage};
@@ -75,8 +76,17 @@ async fn serve(replica: Replica) -> SocketAddr {
     let (positions, neighbours) = (positions(&replica), neighbours("a", replica.engine.clone()));
     let dir = tempfile::tempdir().expect("temporary directory");
     let stage = watch::channel(serving(replica, dir.path()).await).1;
+    let me = member(([127, 0, 0, 1], 1).into());
+    let recovery = Participant {
+        me: me.clone(),
+        data: DataDir::open(&dir.path().join("node"), &me.id).expect("opened"),
+        neighbours: Arc::clone(&neighbours),
+        lost_shards: Arc::default(),
+        restart: Arc::default(),
+    };
     let service = PeerService {
-        me: member(([127, 0, 0, 1], 1).into()),
+        me,
+        recovery,
         view: watch::channel(View::default()).1,
         is_founder: Arc::default(),
         stage,
@@ -376,9 +386,13 @@ async fn windows_come_over_one_by_one_and_those_on_disk_are_listed() {
     assert!(local.keys().copied().eq(wanted), "{local:?}");
 
     a.engine.flush().expect("flushed");
-    let on_disk = transfers.remote_windows((SHARD, Epoch::FIRST), &source).await.expect("listed");
-    assert_eq!(on_disk, (0..6).map(|number| TimestampMs(number * WINDOW_MS)).collect::<Vec<_>>());
-    let behind = transfers.remote_windows((SHARD, Epoch(9)), &source).await;
+    let listed = transfers.remote_windows((SHARD, Epoch::FIRST), &source, 0).await.expect("listed");
+    assert_eq!(listed.all, (0..6).map(|number| TimestampMs(number * WINDOW_MS)).collect::<Vec<_>>());
+    assert_eq!(listed.changed, listed.all);
+    let again =
+        transfers.remote_windows((SHARD, Epoch::FIRST), &source, listed.marker).await.expect("listed");
+    assert_eq!((again.all, again.changed), (listed.all, Vec::new()));
+    let behind = transfers.remote_windows((SHARD, Epoch(9)), &source, 0).await;
     assert!(matches!(behind, Err(TransferError::Behind)), "{behind:?}");
 }
 

@@ -425,23 +425,38 @@ impl Ranges {
 
     /// The start and the end of a step's window.
     fn window_at(&self, time: i64, fitting: Fitting) -> ((i64, i64), Option<Requested>) {
-        let end = if fitting == Fitting::Shifted { self.reference.at(time) } else { self.reference.wanted_at(time) };
+        let end = if fitting == Fitting::Shifted {
+            self.reference.at(time)
+        } else {
+            self.reference.wanted_at(time)
+        };
         let start = end.saturating_sub(self.range_ms);
-        let widened = matches!(fitting, Fitting::Widened | Fitting::Prorated).then(|| self.reference.widen(start, end));
+        let widened =
+            matches!(fitting, Fitting::Widened | Fitting::Prorated).then(|| self.reference.widen(start, end));
         match widened.flatten() {
-            Some((widened, period_ms)) => (widened, (fitting == Fitting::Prorated).then_some(Requested { start, end, period_ms })),
+            Some((widened, period_ms)) => {
+                (widened, (fitting == Fitting::Prorated).then_some(Requested { start, end, period_ms }))
+            }
             None => ((start, end), None),
         }
     }
 
     /// The function's value of a window. `compute` is the function for raw samples.
-    fn value(&self, window: Window<'_>, compute: impl FnOnce() -> Option<SampleValue>) -> Option<SampleValue> {
+    fn value(
+        &self,
+        window: Window<'_>,
+        compute: impl FnOnce() -> Option<SampleValue>,
+    ) -> Option<SampleValue> {
         match (self.counted_by, window.requested) {
             (Some(function), Some(requested)) if window.histograms.is_empty() => {
                 prorated::of_floats(function, window, requested).map(SampleValue::Float)
             }
-            (Some(function), Some(requested)) => Some(prorated::of_histograms(function, window, requested, compute()?)),
-            (Some(function), None) if !window.left_out.is_empty() => thinned::value(function, window).map(SampleValue::Float),
+            (Some(function), Some(requested)) => {
+                Some(prorated::of_histograms(function, window, requested, compute()?))
+            }
+            (Some(function), None) if !window.left_out.is_empty() => {
+                thinned::value(function, window).map(SampleValue::Float)
+            }
             _ => compute(),
         }
     }

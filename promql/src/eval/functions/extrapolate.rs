@@ -283,7 +283,18 @@ mod tests {
     fn window<'a>(timestamps: &'a [i64], values: &'a [f64], start: i64, end: i64) -> Window<'a> {
         let histograms = HistogramWindow::default();
         let left_out = LeftOutWindow::default();
-        Window { timestamps, values, starts: &[], histograms, left_out, falls: true, time: end, start, end, requested: None }
+        Window {
+            timestamps,
+            values,
+            starts: &[],
+            histograms,
+            left_out,
+            falls: true,
+            time: end,
+            start,
+            end,
+            requested: None,
+        }
     }
 
     fn change_of(window: Window<'_>, change: CounterChange) -> Option<f64> {

@@ -137,12 +137,16 @@ pub(crate) fn of_floats(function: FunctionId, window: Window<'_>, requested: Req
     };
     let events = |happened: fn(f64, f64) -> bool| {
         total(window, requested, |step| match step.left_out {
-            0 => Some(f64::from(u8::from(requested.contains(step.from) && happened(step.before, step.value)))),
+            0 => {
+                Some(f64::from(u8::from(requested.contains(step.from) && happened(step.before, step.value))))
+            }
             _ => step.figure,
         })
     };
     match function {
-        FunctionId::Rate => Some(change(window, requested, true)? * 1000.0 / to_float(requested.end - requested.start)),
+        FunctionId::Rate => {
+            Some(change(window, requested, true)? * 1000.0 / to_float(requested.end - requested.start))
+        }
         FunctionId::Increase => change(window, requested, true),
         FunctionId::Delta => change(window, requested, false),
         FunctionId::CountOverTime => count(),
@@ -165,11 +169,15 @@ pub(crate) fn of_histograms(
     let histograms = window.histograms;
     let factor = match function {
         FunctionId::Rate | FunctionId::AvgOverTime => return value,
-        FunctionId::SumOverTime => share * count_to_float(histograms.count()) / count_to_float(histograms.values.len()),
+        FunctionId::SumOverTime => {
+            share * count_to_float(histograms.count()) / count_to_float(histograms.values.len())
+        }
         _ => share,
     };
     match value {
         SampleValue::Float(value) => SampleValue::Float(value * factor),
-        SampleValue::Histogram(value) => SampleValue::Histogram(Arc::new(multiplied(Arc::unwrap_or_clone(value), factor))),
+        SampleValue::Histogram(value) => {
+            SampleValue::Histogram(Arc::new(multiplied(Arc::unwrap_or_clone(value), factor)))
+        }
     }
 }

@@ -1,18 +1,21 @@
 //! Days and windows leave for the archive and come back.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_model::{
-    Buckets, Figure, Fingerprint, Histogram, MatchOp, Matcher, Sample, Selection, ShardBatch, TimestampMs,
-    Windows,
+    Buckets, Figure, Fingerprint, Histogram, MatchOp, Matcher, Sample, Selection, ShardBatch, ShardId,
+    TimestampMs, Windows,
 };
 
 use super::*;
-use crate::{AgreedDeletions, Archive, ArchivedDay, Engine, EngineOptions, Ladder, Retention};
+use crate::{AgreedDeletions, Archive, ArchivedDay, Engine, EngineOptions, Ladder, Retention, Rows};
 
 const HOUR: i64 = 3_600_000;
 const DAY: i64 = 24 * HOUR;
@@ -71,9 +74,13 @@ fn archive(engine: &Engine, (start, end): (i64, i64)) -> (Rows, ArchivedSpan) {
         Ok(())
     };
     let archived =
-        engine.snapshot(SHARD).archive((TimestampMs(start), TimestampMs(end)), None, put).expect("archived");
+        engine.snapshot(SHARD).archive((TimestampMs(start), TimestampMs(end)), &[], put).expect("archived");
     rows.sort();
     (rows, archived)
+}
+
+fn is_compacted(engine: &Engine) -> bool {
+    engine.days(SHARD)[0].is_compacted
 }
 
 fn of_kind(rows: &Rows, kind: ArchivedRow) -> Vec<Vec<u8>> {
@@ -106,20 +113,16 @@ fn a_day_comes_back_as_it_was() {
     append(&engine, 1000..1441);
     let day = (0, DAY);
     let (early, from_memory) = archive(&engine, day);
-    assert!(!engine.is_merged(SHARD, TimestampMs(0)) && of_kind(&early, ArchivedRow::Kept).is_empty());
+    assert!(!is_compacted(&engine));
     engine.flush().expect("flushed");
     engine.maintain(TimestampMs(3 * DAY)).expect("merged");
-    assert!(engine.is_merged(SHARD, TimestampMs(0)));
+    assert!(is_compacted(&engine));
     let (rows, archived) = archive(&engine, day);
     assert_eq!((&archived, archived.series, archived.samples), (&from_memory, 7, 7 * 1440));
-    for kind in [ArchivedRow::Names, ArchivedRow::Page] {
+    for kind in [ArchivedRow::Names, ArchivedRow::Page, ArchivedRow::Kept] {
         assert!(of_kind(&rows, kind) == of_kind(&early, kind), "equal samples are equal rows");
     }
     assert_eq!(of_kind(&rows, ArchivedRow::Kept).len(), 1);
-
-    for (window, digest) in &archived.windows {
-        assert_eq!(engine.digest(SHARD, *window).expect("digested"), *digest);
-    }
 
     let other = open(&dir.path().join("other"));
     append(&other, 1440..1441);
@@ -130,7 +133,7 @@ fn a_day_comes_back_as_it_was() {
     assert_eq!(restore(&other, day, &rows).expect("restored again"), archived.samples);
     other.flush().expect("flushed");
     other.maintain(TimestampMs(3 * DAY)).expect("merged");
-    assert!(same(&other) && other.is_merged(SHARD, TimestampMs(0)));
+    assert!(same(&other) && is_compacted(&other));
     assert_eq!(archive(&other, day).0, rows);
     assert!(other.scrub().expect("scrubbed").is_clean());
     drop(other);
@@ -170,10 +173,9 @@ fn windows_are_archived_without_what_was_deleted() {
     engine.delete_series(&selection).expect("deleted");
     let (_, after) = archive(&engine, window);
     assert_eq!((before.samples, after.samples), (7 * 120, 7 * 120 - 60));
-    assert_ne!(before.windows, after.windows);
     for (start, end) in [(HOUR, 3 * HOUR), (0, 4 * HOUR), (2 * HOUR, 26 * HOUR)] {
         let put = |_: &[u8], _: &[u8]| Ok(());
-        let refused = engine.snapshot(SHARD).archive((TimestampMs(start), TimestampMs(end)), None, put);
+        let refused = engine.snapshot(SHARD).archive((TimestampMs(start), TimestampMs(end)), &[], put);
         assert!(matches!(refused, Err(StorageError::Invalid { .. })), "{start} to {end}: {refused:?}");
     }
 }
@@ -205,8 +207,9 @@ fn damaged_rows_are_refused() {
 /// An archive in memory.
 #[derive(Debug, Default)]
 struct Shelf {
-    /// Each with its revision, and the last deletion that it knows.
-    days: Mutex<BTreeMap<TimestampMs, (u64, u64, Rows)>>,
+    /// Each with its revision.
+    days: Mutex<BTreeMap<TimestampMs, (u64, StoredObject)>>,
+    deleted_through: AtomicU64,
     /// How often somebody has read samples.
     reads: AtomicUsize,
     is_away: AtomicBool,
@@ -217,17 +220,19 @@ struct Shelf {
 impl Shelf {
     fn put(&self, engine: &Engine, day: i64) {
         let mut days = self.days.lock();
-        let (revision, _, before) = days.remove(&TimestampMs(day)).unwrap_or_default();
-        let before = (revision > 0).then(|| Arc::new(before.into_iter().filter(is_page).collect()));
+        let (revision, before) = days.remove(&TimestampMs(day)).unzip();
         let mut rows = Rows::new();
         let put = |key: &[u8], value: &[u8]| {
             rows.push((key.to_vec(), value.to_vec()));
             Ok(())
         };
         let times = (TimestampMs(day), TimestampMs(day + DAY));
-        engine.snapshot(SHARD).archive(times, before, put).expect("archived");
+        engine.snapshot(SHARD).archive(times, before.as_slice(), put).expect("archived");
         rows.sort();
-        days.insert(TimestampMs(day), (revision + 1, engine.deleted_through(SHARD), rows));
+        days.insert(
+            TimestampMs(day),
+            (revision.unwrap_or(0) + 1, StoredObject { start: times.0, rows, deletions: Vec::new() }),
+        );
     }
 
     fn answer<T>(&self, answer: T) -> Result<T, String> {
@@ -235,17 +240,28 @@ impl Shelf {
     }
 }
 
-fn is_page(row: &(Vec<u8>, Vec<u8>)) -> bool {
-    ArchivedRow::of(&row.0) == Some(ArchivedRow::Page)
-}
-
 impl Archive for Shelf {
-    fn revision(&self, _: ShardId, day: TimestampMs) -> Option<u64> {
-        self.days.lock().get(&day).map(|(revision, ..)| *revision)
+    fn revision(&self, _: ShardId, range: Range<i64>) -> u64 {
+        self.days.lock().get(&TimestampMs(range.start)).map_or(0, |(revision, _)| *revision)
     }
 
-    fn deleted_through(&self, _: ShardId, day: TimestampMs) -> Option<u64> {
-        self.days.lock().get(&day).map(|(_, deleted, _)| *deleted)
+    fn objects(&self, _: ShardId, range: Range<i64>) -> Result<Vec<StoredObject>, String> {
+        self.answer(
+            self.days
+                .lock()
+                .get(&TimestampMs(range.start))
+                .map(|(_, object)| object.clone())
+                .into_iter()
+                .collect(),
+        )
+    }
+
+    fn deleted_through(&self, _: ShardId) -> u64 {
+        self.deleted_through.load(Ordering::Relaxed)
+    }
+
+    fn pending_deletions(&self, _: ShardId, day: TimestampMs) -> Option<Vec<Selection>> {
+        self.days.lock().get(&day).map(|(_, object)| object.deletions.clone())
     }
 
     fn kept(&self) -> Option<Duration> {
@@ -256,14 +272,10 @@ impl Archive for Shelf {
         TimestampMs(self.release_before.unwrap_or(i64::MIN))
     }
 
-    fn names(&self, _: ShardId, day: TimestampMs) -> Result<Vec<Vec<u8>>, String> {
-        self.answer(of_kind(&self.days.lock()[&day].2, ArchivedRow::Names))
-    }
-
     fn pages(&self, _: ShardId, days: &[ArchivedDay]) -> Result<Vec<Rows>, String> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let of_day = |wanted: &ArchivedDay| {
-            let rows = &self.days.lock()[&wanted.day].2;
+            let rows = &self.days.lock()[&wanted.day].1.rows;
             let selected = wanted.select(rows.iter().map(|(key, _)| key.as_slice()));
             selected.into_iter().map(|at| rows[at].clone()).collect()
         };
@@ -310,7 +322,7 @@ fn samples_go_once_the_archive_has_them_and_are_read_there() {
     late(&engine);
     engine.flush().expect("flushed");
     engine.maintain(now).expect("one day goes");
-    assert_eq!(waiting(), 2, "the day has a sample that the archive lacks");
+    assert_eq!(waiting(), 1, "the day has a sample that the archive lacks");
     assert_eq!(shelf.reads.load(Ordering::Relaxed), 0);
     let with_late = read_all(&engine);
     assert_eq!(with_late.iter().map(|(len, _)| len).sum::<usize>(), 4 * 2 * 1440 + 1);
@@ -331,22 +343,22 @@ fn samples_go_once_the_archive_has_them_and_are_read_there() {
         let matchers = vec![Matcher::new("number", MatchOp::Equal, number).expect("valid")];
         let (start, end) = (TimestampMs(start), TimestampMs(end));
         let selection = Selection { tenant: tenant("b"), matchers, start, end, windows: None };
+        shelf.days.lock().values_mut().for_each(|(_, object)| object.deletions.push(selection.clone()));
+        shelf.deleted_through.store(epoch, Ordering::Relaxed);
         let agreed = AgreedDeletions { shard: SHARD, through: epoch, selections: vec![selection] };
         engine.delete_agreed(vec![agreed]).expect("deleted");
     };
-    let is_outdated = || engine.is_outdated(SHARD, TimestampMs(0)).expect("compared");
     let samples = || read_all(&engine).iter().map(|(len, _)| len).sum::<usize>();
-    assert!(!is_outdated());
     delete("1", (0, DAY - 1), 1);
     delete("2", (6 * HOUR, 7 * HOUR - 1), 2);
     let left = 4 * 2 * 1440 - 1440 - 60;
-    assert_eq!((samples(), is_outdated()), (left, true));
+    assert_eq!(samples(), left);
     engine.clean_tombstones().expect("cleaned");
-    assert_eq!((samples(), is_outdated()), (left, true), "the archive still has them");
+    assert_eq!(samples(), left, "the archive still has them");
     shelf.put(&engine, 0);
-    let names = |day| of_kind(&shelf.days.lock()[&TimestampMs(day)].2, ArchivedRow::Names);
+    let names = |day| of_kind(&shelf.days.lock()[&TimestampMs(day)].1.rows, ArchivedRow::Names);
     let count = |day| names(day).iter().map(|row| read_names(row).expect("read").len()).sum::<usize>();
-    assert_eq!((count(0), count(DAY), samples(), is_outdated()), (6, 7, left, false));
+    assert_eq!((count(0), count(DAY), samples()), (6, 7, left));
     shelf.put(&engine, DAY);
     engine.maintain(TimestampMs(93 * DAY)).expect("all of it is too old");
     assert_eq!(engine.store().rocks.load_meta().expect("read").tombstones, []);
@@ -363,7 +375,7 @@ fn with_archive(dir: &Path, shelf: Shelf) -> (Engine, Arc<Shelf>) {
 }
 
 fn thinned_days(engine: &Engine) -> [bool; 2] {
-    [0, DAY].map(|day| engine.is_thinned(SHARD, TimestampMs(day)))
+    [0, DAY].map(|start| engine.days(SHARD).iter().any(|day| day.start.0 == start && day.is_downsampled))
 }
 
 const WEEK: Option<Duration> = Some(Duration::from_secs(7 * 24 * 3600));
@@ -384,21 +396,18 @@ fn a_range_reads_each_of_its_downsampled_days_from_the_archive() {
     engine.maintain(TimestampMs(40 * DAY)).expect("expired");
     assert_eq!(thinned_days(&engine), [true, true]);
     let samples_in = |range| {
-        let snapshot = engine.snapshot(SHARD);
-        let pages =
-            |day| Arc::new(shelf.days.lock()[&day].2.iter().filter(|row| is_page(row)).cloned().collect());
-        let archived = snapshot.downsampled_days(&range).into_iter().map(|day| (day, pages(day))).collect();
+        let archived: Vec<_> = shelf.days.lock().values().map(|(_, object)| object.clone()).collect();
         let mut samples = 0;
         let count = |_: &TenantId, series: &SeriesColumns| {
             samples += series.len();
             Ok(())
         };
-        snapshot.each_series(range, &archived, count).expect("read");
+        engine.snapshot(SHARD).each_series(range, &archived, count).expect("read");
         samples
     };
     assert_eq!(samples_in(DAY - HOUR..=2 * DAY), 7 * (60 + 1440), "with the last hour of the day before");
     assert_eq!(samples_in(0..=DAY), 7 * (1440 + 1), "with the sample at the next midnight");
-    shelf.days.lock().entry(TimestampMs(DAY)).and_modify(|(.., rows)| rows.clear());
+    shelf.days.lock().entry(TimestampMs(DAY)).and_modify(|(_, object)| object.rows.clear());
     assert_eq!(samples_in(0..=DAY), 7 * 1440, "the series of the next day were never archived");
 }
 
@@ -429,8 +438,8 @@ fn a_day_that_waits_for_longer_than_its_kept_samples_are_kept_is_still_archived(
     append(&engine, 0..1440);
     engine.flush().expect("flushed");
     engine.maintain(TimestampMs(70 * DAY)).expect("merged");
-    assert!(engine.is_merged(SHARD, TimestampMs(0)));
+    assert!(is_compacted(&engine));
     shelf.put(&engine, 0);
     engine.maintain(TimestampMs(70 * DAY)).expect("expired");
-    assert!(engine.is_thinned(SHARD, TimestampMs(0)));
+    assert!(thinned_days(&engine)[0]);
 }

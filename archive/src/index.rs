@@ -3,6 +3,8 @@
 //! ```text
 //! archive/objects/KEY      an object, as JSON
 //! archive/replaced/NAME    when an object was replaced, in Unix milliseconds
+//! archive/deletions/KEY    a deletion that some objects do not know yet, as JSON
+//! archive/changed          the revision of the latest change that brought no object
 //! archive/listed           the latest revision with a catalogue
 //! ```
 //!
@@ -16,52 +18,78 @@
 //! shards/0017/catalogue/000000042                       all objects of the shard, as of a revision
 //! ```
 
-use saturn_archive::Listed;
-use saturn_cluster::Row;
-use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
-use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject, ClusterId};
+use std::ops::Range;
+
+use saturn_model::{Selection, ShardId, TimestampMs, WINDOW_MS};
+use saturn_ring::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject, ClusterId, Deletion};
 use saturn_storage::KeyValue;
 
+use crate::bucket::Listed;
+
+/// A change of a row in the state of a shard's Raft group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StateRow {
+    /// Its key.
+    pub key: Vec<u8>,
+    /// `None` removes it.
+    pub value: Option<Vec<u8>>,
+}
+
+/// The deletions in a shard's record. Before they leave it, they become rows.
+#[derive(Clone, Debug, Default)]
+pub struct Deletions {
+    /// The number of the last one.
+    pub through: u64,
+    /// Those that the record still lists.
+    pub unsettled: Vec<Deletion>,
+}
+
 /// What all keys of rows begin with.
-pub(super) const PREFIX: &str = "archive/";
+pub const PREFIX: &str = "archive/";
 const OBJECTS: &str = "archive/objects/";
 const REPLACED: &str = "archive/replaced/";
-pub(super) const LISTED: &str = "archive/listed";
+const CHANGED: &str = "archive/changed";
+pub(crate) const LISTED: &str = ArchiveIndex::LISTED_ROW;
 
-pub(super) const DAY_MS: i64 = 24 * 3_600_000;
+/// The length of a day.
+pub const DAY_MS: i64 = 24 * 3_600_000;
 /// The key of a group's other rows.
-pub(super) const ROWS: &str = "rows";
+pub(crate) const ROWS: &str = "rows";
 /// The key of what the cluster has decided.
-pub(super) const CLUSTER: &str = "cluster";
+pub(crate) const CLUSTER: &str = "cluster";
 /// Where the names of owners are.
-pub(super) const OWNERS: &str = "owner";
+pub const OWNERS: &str = "owner";
 
 /// Some time of a shard's samples.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Span {
-    pub(super) start: TimestampMs,
-    pub(super) end: TimestampMs,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Span {
+    /// Its first millisecond.
+    pub start: TimestampMs,
+    /// The first millisecond after it.
+    pub end: TimestampMs,
 }
 
 impl Span {
-    pub(super) fn day(start: i64) -> Self {
+    /// The day that begins there.
+    pub fn day(start: i64) -> Self {
         Self { start: TimestampMs(start), end: TimestampMs(start + DAY_MS) }
     }
 
-    pub(super) fn window(start: i64) -> Self {
+    pub(crate) fn window(start: i64) -> Self {
         Self { start: TimestampMs(start), end: TimestampMs(start + WINDOW_MS) }
     }
 
-    pub(super) fn is_day(self) -> bool {
+    /// Whether it is a day, and not a 2 h window.
+    pub fn is_day(self) -> bool {
         self.end.0 - self.start.0 == DAY_MS
     }
 
-    /// The first millisecond of its day.
-    pub(super) fn day_start(self) -> i64 {
-        self.start.0.div_euclid(DAY_MS) * DAY_MS
+    pub(crate) fn range(self) -> Range<i64> {
+        self.start.0..self.end.0
     }
 
-    pub(super) fn key(self) -> String {
+    /// Its key in the index.
+    pub fn key(self) -> String {
         let time = jiff::Timestamp::from_millisecond(self.start.0).unwrap_or_default();
         if self.is_day() {
             format!("day/{}", time.strftime("%Y-%m-%d"))
@@ -71,7 +99,7 @@ impl Span {
     }
 
     /// `None`: the key is not of samples.
-    pub(super) fn of_key(key: &str) -> Option<Self> {
+    pub fn of_key(key: &str) -> Option<Self> {
         let time = |text: String| text.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_millisecond);
         match key.split_once('/')? {
             ("day", day) => time(format!("{day}T00:00:00Z")).map(Self::day),
@@ -82,7 +110,7 @@ impl Span {
 }
 
 /// What a group knows. Whoever wrote rows that make no sense runs another version: they are left out.
-pub(super) fn read_index(rows: &[KeyValue]) -> ArchiveIndex {
+pub fn read_index(rows: &[KeyValue]) -> ArchiveIndex {
     let mut index = ArchiveIndex::default();
     for (key, value) in rows {
         let Ok(key) = std::str::from_utf8(key) else { continue };
@@ -92,6 +120,12 @@ pub(super) fn read_index(rows: &[KeyValue]) -> ArchiveIndex {
             index.objects.extend(object.map(|object| (key.to_owned(), object)));
         } else if let Some(name) = key.strip_prefix(REPLACED) {
             index.replaced.extend(number().map(|at_ms| (name.to_owned(), at_ms)));
+        } else if let Some(key) = key.strip_prefix(ArchiveDeletion::ROWS) {
+            index
+                .deletions
+                .extend(serde_json::from_slice(value).ok().map(|deletion| (key.to_owned(), deletion)));
+        } else if key == CHANGED {
+            index.changed = number().and_then(|changed| u64::try_from(changed).ok()).unwrap_or(0);
         } else if key == LISTED {
             index.listed = number().and_then(|listed| u64::try_from(listed).ok()).unwrap_or(0);
         }
@@ -99,14 +133,79 @@ pub(super) fn read_index(rows: &[KeyValue]) -> ArchiveIndex {
     index
 }
 
+/// Adds the deletions that are still in the shard's record.
+pub(crate) fn with_deletions(mut index: ArchiveIndex, deletions: &Deletions) -> ArchiveIndex {
+    for deletion in deletions.unsettled.iter().map(ArchiveDeletion::from) {
+        index.deletions.entry(deletion.key()).or_insert(deletion);
+    }
+    index
+}
+
+/// The objects that may have samples of a time range.
+pub(crate) fn objects_in(index: &ArchiveIndex, range: Range<i64>) -> Vec<(Span, &ArchivedObject)> {
+    let mut objects = Vec::new();
+    for day in (range.start.div_euclid(DAY_MS)..=(range.end - 1).div_euclid(DAY_MS)).map(|day| day * DAY_MS) {
+        let windows = (0..DAY_MS / WINDOW_MS).map(|window| Span::window(day + window * WINDOW_MS));
+        let spans = windows
+            .chain([Span::day(day)])
+            .filter(|span| span.start.0 < range.end && range.start < span.end.0);
+        objects.extend(spans.filter_map(|span| Some((span, index.objects.get(&span.key())?))));
+    }
+    objects
+}
+
+/// All objects with samples.
+pub(crate) fn sample_objects(index: &ArchiveIndex) -> impl Iterator<Item = (Span, &ArchivedObject)> {
+    index.objects.iter().filter_map(|(key, object)| Some((Span::of_key(key)?, object)))
+}
+
+/// What a deletion removes from an object.
+pub(crate) fn selections_for<'d>(
+    deletion: &'d ArchiveDeletion,
+    span: Span,
+    object: &ArchivedObject,
+) -> impl Iterator<Item = &'d Selection> + use<'d> {
+    let applies = deletion.applies_to(object);
+    deletion
+        .selections
+        .iter()
+        .filter(move |selection| applies && selection.start < span.end && span.start <= selection.end)
+}
+
+/// What was deleted of an object since it was written.
+pub(crate) fn pending_deletions(index: &ArchiveIndex, span: Span, object: &ArchivedObject) -> Vec<Selection> {
+    index.deletions.values().flat_map(|deletion| selections_for(deletion, span, object)).cloned().collect()
+}
+
+/// A deletion with the list of the objects that may still have its samples.
+pub(crate) fn with_objects(index: &ArchiveIndex, deletion: &ArchiveDeletion) -> ArchiveDeletion {
+    let affected = sample_objects(index)
+        .filter(|(span, object)| selections_for(deletion, *span, object).next().is_some());
+    ArchiveDeletion {
+        objects: Some(affected.map(|(_, object)| object.revision).collect()),
+        ..deletion.clone()
+    }
+}
+
+/// The row of a deletion.
+pub(crate) fn deletion_row(key: &str, deletion: Option<&ArchiveDeletion>) -> StateRow {
+    let value = deletion.map(|deletion| serde_json::to_vec(deletion).expect("plain data can be written"));
+    StateRow { key: format!("{}{key}", ArchiveDeletion::ROWS).into_bytes(), value }
+}
+
+/// The row that asks for a catalogue of this revision.
+pub(crate) fn changed(revision: u64) -> StateRow {
+    StateRow { key: CHANGED.into(), value: Some(revision.to_string().into_bytes()) }
+}
+
 /// Changes an index, and gives the rows that say so. `None`: nothing takes the place of the object.
-pub(super) fn replace(
+pub(crate) fn replace(
     index: &mut ArchiveIndex,
     (key, object): (&str, Option<ArchivedObject>),
     now_ms: i64,
-) -> Vec<Row> {
+) -> Vec<StateRow> {
     let mut rows = Vec::new();
-    let row = |key: String, value: Option<Vec<u8>>| Row { key: key.into_bytes(), value };
+    let row = |key: String, value: Option<Vec<u8>>| StateRow { key: key.into_bytes(), value };
     let json = object.as_ref().map(|object| serde_json::to_vec(object).expect("plain data can be written"));
     rows.push(row(format!("{OBJECTS}{key}"), json));
     let before = match object {
@@ -121,43 +220,43 @@ pub(super) fn replace(
 }
 
 /// The row that says which revision has a catalogue.
-pub(super) fn listed(revision: u64) -> Row {
-    Row { key: LISTED.into(), value: Some(revision.to_string().into_bytes()) }
+pub(crate) fn listed(revision: u64) -> StateRow {
+    StateRow { key: LISTED.into(), value: Some(revision.to_string().into_bytes()) }
 }
 
 /// The row that forgets an object which is deleted.
-pub(super) fn forget(name: &str) -> Row {
-    Row { key: format!("{REPLACED}{name}").into_bytes(), value: None }
+pub(crate) fn forget(name: &str) -> StateRow {
+    StateRow { key: format!("{REPLACED}{name}").into_bytes(), value: None }
 }
 
-pub(super) fn folder(shard: ShardId) -> String {
+pub(crate) fn folder(shard: ShardId) -> String {
     format!("shards/{:04}", shard.0)
 }
 
 /// The revision of a catalogue.
-pub(super) fn revision_of(name: &str) -> Option<u64> {
+pub(crate) fn revision_of(name: &str) -> Option<u64> {
     name.rsplit_once('/')?.1.parse().ok()
 }
 
-pub(super) fn catalogue(shard: ShardId, revision: u64) -> String {
+pub(crate) fn catalogue(shard: ShardId, revision: u64) -> String {
     format!("{}/{revision:09}", ArchiveCatalogue::folder(shard))
 }
 
 /// The name of the shard's catalogue that was the latest at some time. `objects` are sorted by name.
-pub(super) fn catalogue_at(objects: &[Listed], shard: ShardId, at_ms: i64) -> Option<&str> {
+pub(crate) fn catalogue_at(objects: &[Listed], shard: ShardId, at_ms: i64) -> Option<&str> {
     let folder = ArchiveCatalogue::folder(shard);
     let found = objects.iter().rfind(|found| found.name.starts_with(&folder) && found.written_ms <= at_ms);
     found.map(|found| found.name.as_str())
 }
 
 /// A name that nobody has used.
-pub(super) fn new_name(shard: ShardId, key: &str, (cluster, term): (ClusterId, u64)) -> String {
+pub(crate) fn new_name(shard: ShardId, key: &str, (cluster, term): (ClusterId, u64)) -> String {
     let random = uuid::Uuid::new_v4().simple().to_string();
     format!("{}/{key}.{}-{term}-{}", folder(shard), tag(cluster), &random[..12])
 }
 
 /// In which term of its shard's group a cluster has uploaded an object; 0: another cluster did. `None`: it is no such object.
-pub(super) fn term_of(name: &str, cluster: ClusterId) -> Option<u64> {
+pub(crate) fn term_of(name: &str, cluster: ClusterId) -> Option<u64> {
     let (of_cluster, rest) = name.rsplit_once('.')?.1.split_once('-')?;
     let term = rest.split_once('-')?.0.parse().ok()?;
     Some(if of_cluster == tag(cluster) { term } else { 0 })
@@ -179,7 +278,6 @@ mod tests {
             (Span::window(start + 4 * 3_600_000), "window/2025-12-22T04"),
         ] {
             assert_eq!((span.key().as_str(), Span::of_key(key)), (key, Some(span)));
-            assert_eq!(span.day_start(), start);
         }
         assert_eq!([Span::of_key("rows"), Span::of_key("day/x"), Span::of_key("cluster")], [None; 3]);
     }
@@ -201,8 +299,8 @@ mod tests {
         let object =
             |revision| ArchivedObject { name: format!("o{revision}"), revision, ..Default::default() };
         let (mut index, mut rows) = (ArchiveIndex::default(), std::collections::BTreeMap::new());
-        let mut write = |changed: Vec<Row>| {
-            for Row { key, value } in changed {
+        let mut write = |changed: Vec<StateRow>| {
+            for StateRow { key, value } in changed {
                 match value {
                     Some(value) => rows.insert(key, value),
                     None => rows.remove(&key),

@@ -5,11 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use saturn_archive::TableWriter;
-use saturn_model::{SeriesColumns, ShardId, TenantId, TimestampMs, is_stale_nan};
-use saturn_storage::{ArchivedPages, Engine, StorageError};
+use std::ops::RangeInclusive;
 
-use super::stored::{DAY_MS, Span};
+use saturn_model::{SeriesColumns, ShardId, TenantId, is_stale_nan};
+use saturn_storage::{Engine, StorageError, StoredObject};
+
+use crate::error::ArchiveError;
+use crate::index::{DAY_MS, Span};
+use crate::table::TableWriter;
 
 const HOUR_MS: i64 = 3_600_000;
 /// How far back the sample before an hour may be.
@@ -17,7 +20,7 @@ const BEFORE_MS: i64 = 5 * 60_000;
 const COLUMNS: [&str; 6] = ["count", "min", "max", "avg", "last", "increase"];
 
 /// Where a day of a tenant's samples in a shard is.
-pub(super) fn name(tenant: &TenantId, shard: ShardId, day: Span) -> String {
+pub(crate) fn name(tenant: &TenantId, shard: ShardId, day: Span) -> String {
     let day = day.key().replace("day/", "day=");
     format!("open/tenant={tenant}/{day}/shard-{:04}.parquet", shard.0)
 }
@@ -64,23 +67,22 @@ fn hours(columns: &SeriesColumns, start: i64) -> Vec<Hour> {
     hours
 }
 
-/// The tables of a day, one for each of the tenants that has samples. Blocks.
-///
-/// The first hour needs the sample before midnight, and the last hour includes the sample at the next midnight. Any of these three days
-/// may already be downsampled; `read_archive` returns the archive's pages of such days.
-pub(super) fn tables(
+/// The samples that the tables of a day need: the first hour needs one before midnight, and the last includes the next midnight.
+pub(crate) fn range(day: Span) -> RangeInclusive<i64> {
+    day.start.0 - BEFORE_MS..=day.start.0 + DAY_MS
+}
+
+/// The tables of a day, one for each of the tenants that has samples. `archived`: the objects of its [`range`]. Blocks.
+pub(crate) fn tables(
     engine: &Engine,
     (shard, day): (ShardId, Span),
+    archived: &[StoredObject],
     tenants: &BTreeSet<TenantId>,
-    read_archive: impl FnOnce(BTreeSet<TimestampMs>) -> anyhow::Result<ArchivedPages>,
-) -> anyhow::Result<BTreeMap<TenantId, Vec<u8>>> {
-    let invalid = |error: saturn_archive::ArchiveError| StorageError::Invalid { reason: error.to_string() };
+) -> Result<BTreeMap<TenantId, Vec<u8>>, StorageError> {
+    let invalid = |error: ArchiveError| StorageError::Invalid { reason: error.to_string() };
     let mut tables: BTreeMap<TenantId, TableWriter<Vec<u8>>> = BTreeMap::new();
     let start = day.start.0;
-    let range = start - BEFORE_MS..=start + DAY_MS;
-    let snapshot = engine.snapshot(shard);
-    let archived = read_archive(snapshot.downsampled_days(&range))?;
-    snapshot.each_series(range, &archived, |tenant, columns| {
+    engine.snapshot(shard).each_series(range(day), archived, |tenant, columns| {
         if !tenants.contains(tenant) {
             return Ok(());
         }

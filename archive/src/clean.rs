@@ -1,0 +1,89 @@
+//! Compares a shard's index with the store, and removes what is expired or no longer needed.
+
+use std::collections::HashSet;
+use std::time::Instant;
+
+use anyhow::{Result, bail};
+use saturn_ring::ArchiveCatalogue;
+
+use crate::bucket::Listed;
+use crate::index::{Span, catalogue, catalogue_at, folder, forget, revision_of, sample_objects, term_of};
+use crate::open_table;
+use crate::upload::{Archiver, Round, ShardGroup};
+
+/// How long objects stay that were replaced: so far back goes a restore.
+const REPLACED_KEPT_MS: i64 = 7 * 86_400_000;
+/// Rows that are forgotten at once.
+const FORGOTTEN_MAX: usize = 1000;
+
+impl<G: ShardGroup> Archiver<'_, G> {
+    /// Lists the store if that is due, and notes what it has lost.
+    pub(crate) async fn check_store(&mut self) -> Result<Option<Vec<Listed>>> {
+        if !self.state.is_listing_due() {
+            return Ok(None);
+        }
+        let Round { shard, view, .. } = self.round;
+        let (listing, catalogues) =
+            (view.bucket().list(&folder(shard)).await?, ArchiveCatalogue::folder(shard));
+        let present: HashSet<&str> = listing.iter().map(|found| found.name.as_str()).collect();
+        let revisions =
+            present.iter().filter(|name| name.starts_with(&catalogues)).filter_map(|name| revision_of(name));
+        // A group that lost its rows, or never got them back, must not begin anew: a restore would take the earlier catalogues for the latest.
+        let (highest, known) = (revisions.max().unwrap_or(0), self.index.revision());
+        if known < highest {
+            bail!(
+                "the archive has catalogue {highest}, but this cluster knows only {known}: run `saturnctl archive restore`"
+            );
+        }
+        view.note_listing(&self.index, &present);
+        if self.index.listed > 0 && !present.contains(catalogue(shard, self.index.listed).as_str()) {
+            // A new revision gets a new catalogue.
+            self.replace(&[], None).await?;
+        }
+        self.state.listed = Some(Instant::now());
+        Ok(Some(listing))
+    }
+
+    /// Applies the archive's own retention.
+    pub(crate) async fn expire(&mut self) -> Result<()> {
+        let spans = sample_objects(&self.index).map(|(span, _)| span);
+        let old: Vec<Span> = spans.filter(|span| span.end.0 <= self.kept_from()).collect();
+        if old.is_empty() {
+            return Ok(());
+        }
+        let Round { shard, view, ref table_tenants, .. } = self.round;
+        let days = old.iter().filter(|span| span.is_day());
+        let tables: Vec<String> = days
+            .flat_map(|day| table_tenants.iter().map(|tenant| open_table::name(tenant, shard, *day)))
+            .collect();
+        view.bucket().delete(tables).await?;
+        self.replace(&old.iter().map(|span| span.key()).collect::<Vec<_>>(), None).await
+    }
+
+    /// Deletes what was replaced some days ago, and what nobody names.
+    pub(crate) async fn clean(&mut self, listing: Vec<Listed>) -> Result<()> {
+        let Round { shard, view, writer: (cluster, own_term), retention_ms, .. } = self.round;
+        let before_ms = retention_ms - REPLACED_KEPT_MS;
+        let replaced = self.index.replaced.iter().filter(|(_, at_ms)| **at_ms < before_ms);
+        let replaced: Vec<String> = replaced.map(|(name, _)| name.clone()).take(FORGOTTEN_MAX).collect();
+        if !replaced.is_empty() {
+            view.bucket().delete(replaced.clone()).await?;
+            let rows = replaced.iter().map(|name| forget(name)).collect();
+            let mut index = self.index.clone();
+            index.replaced.retain(|name, _| !replaced.contains(name));
+            self.write(rows, index).await?;
+        }
+        let (catalogues, oldest_needed) =
+            (ArchiveCatalogue::folder(shard), catalogue_at(&listing, shard, before_ms).unwrap_or_default());
+        let is_needless = |name: &str| match term_of(name, cluster) {
+            Some(term) => self.index.is_orphan(name, (term, own_term)),
+            None => name.starts_with(&catalogues) && name < oldest_needed,
+        };
+        let old = listing.iter().filter(|found| found.written_ms < before_ms && is_needless(&found.name));
+        let old: Vec<String> = old.map(|found| found.name.clone()).collect();
+        if !old.is_empty() {
+            view.bucket().delete(old).await?;
+        }
+        Ok(())
+    }
+}

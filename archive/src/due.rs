@@ -1,0 +1,183 @@
+//! Finds the days and windows whose objects must be written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use saturn_model::Selection;
+use saturn_ring::{ArchiveIndex, ArchivedObject};
+use saturn_storage::{Archive as _, ArchivedRow, has_selected_series};
+
+use crate::index::{
+    DAY_MS, Span, changed, deletion_row, objects_in, pending_deletions, sample_objects, selections_for,
+    with_objects,
+};
+use crate::upload::{Archiver, ShardGroup};
+use crate::view::of_kind;
+
+/// How long after its end a time is archived: most late samples have arrived by then.
+const GRACE_MS: i64 = 3_600_000;
+
+/// What this node has of a span.
+#[derive(Clone, Copy, Debug, Default)]
+struct Local {
+    version: u64,
+    has_raw: bool,
+    is_downsampled: bool,
+}
+
+impl<G: ShardGroup> Archiver<'_, G> {
+    /// Samples before this time are beyond the archive's retention.
+    pub(crate) fn kept_from(&self) -> i64 {
+        let kept_ms = self.round.view.kept().map(|kept| i64::try_from(kept.as_millis()).unwrap_or(i64::MAX));
+        kept_ms.map_or(i64::MIN, |kept_ms| self.round.retention_ms.saturating_sub(kept_ms))
+    }
+
+    /// The spans whose objects lack samples, have deleted ones, or are lost: the latest first, each with the version of this node's data.
+    pub(crate) async fn due(&mut self) -> Result<Vec<(Span, u64)>> {
+        let mut due = Vec::new();
+        for (span, local) in self.spans().into_iter().rev() {
+            let versions = (local.version, self.revision_of(span));
+            let objects = objects_in(&self.index, span.range());
+            let is_sound = objects.iter().all(|(span, object)| {
+                self.round.view.unreadable(object).is_none()
+                    && pending_deletions(&self.index, *span, object).is_empty()
+            });
+            let is_current = match (self.state.compared.get(&span), self.index.objects.get(&span.key())) {
+                _ if !is_sound => false,
+                (Some(compared), _) if *compared == versions => true,
+                (_, None) => false,
+                (compared, Some(object)) => match self.has_all(span, object, local, compared.is_none()).await
+                {
+                    Err(error) if crate::ArchiveError::is_outage(&error) => return Err(error),
+                    // The upload meets the same error, and reports it.
+                    has_all => has_all.unwrap_or(false),
+                },
+            };
+            if is_current {
+                self.state.compared.insert(span, versions);
+            } else {
+                due.push((span, local.version));
+            }
+        }
+        Ok(due)
+    }
+
+    /// The spans that have an object, or should have one.
+    fn spans(&self) -> BTreeMap<Span, Local> {
+        let is_over = |span: &Span| span.end.0 + GRACE_MS <= self.round.now_ms.min(self.round.retention_ms);
+        let mut spans: BTreeMap<Span, Local> =
+            sample_objects(&self.index).map(|(span, _)| (span, Local::default())).collect();
+        let days = self.round.engine.days(self.round.shard);
+        // A day that expired here before its compaction still becomes one object.
+        let windows = spans
+            .keys()
+            .filter(|span| !span.is_day())
+            .map(|window| Span::day(window.start.0.div_euclid(DAY_MS) * DAY_MS));
+        let expired: BTreeSet<Span> =
+            windows.filter(|span| is_over(span) && days.iter().all(|day| day.start != span.start)).collect();
+        for span in expired {
+            objects_in(&self.index, span.range()).iter().for_each(|(window, _)| _ = spans.remove(window));
+            spans.insert(span, Local::default());
+        }
+        for day in days {
+            let span = Span::day(day.start.0);
+            if spans.contains_key(&span) || is_over(&span) && (day.is_compacted || day.is_downsampled) {
+                objects_in(&self.index, span.range()).iter().for_each(|(window, _)| _ = spans.remove(window));
+                spans.insert(
+                    span,
+                    Local {
+                        version: day.version,
+                        has_raw: !day.raw_windows.is_empty(),
+                        is_downsampled: day.is_downsampled,
+                    },
+                );
+                continue;
+            }
+            let windows =
+                day.raw_windows.into_iter().map(|(start, version)| (Span::window(start.0), version));
+            spans.extend(
+                windows.filter(|(window, _)| is_over(window)).map(|(window, version)| {
+                    (window, Local { version, has_raw: true, is_downsampled: false })
+                }),
+            );
+        }
+        spans.retain(|span, _| self.kept_from() < span.end.0);
+        spans
+    }
+
+    /// Whether an object has all that this node has of its span. `is_first`: whether this leader has not compared them before.
+    async fn has_all(
+        &self,
+        span: Span,
+        object: &ArchivedObject,
+        local: Local,
+        is_first: bool,
+    ) -> Result<bool> {
+        let (engine, shard, times) = (self.round.engine.clone(), self.round.shard, (span.start, span.end));
+        // Samples are downsampled only once they are archived, so a new leader need not read years of objects.
+        if is_first || !local.is_downsampled {
+            if !local.has_raw {
+                return Ok(true);
+            }
+            let names = self.round.view.rows_of(object, |all| of_kind(all, ArchivedRow::Names)).await?;
+            let (engine, names) = (engine.clone(), names.into_iter().map(|(_, row)| row).collect::<Vec<_>>());
+            if tokio::task::spawn_blocking(move || engine.snapshot(shard).has_same_hashes(times, &names))
+                .await??
+            {
+                return Ok(true);
+            }
+        }
+        let stored = self.round.view.load(&self.index, span, object).await?;
+        Ok(!tokio::task::spawn_blocking(move || engine.snapshot(shard).adds_to(times, &[stored])).await??)
+    }
+
+    /// Records for each deletion which objects still have its series, and forgets those that are applied everywhere.
+    pub(crate) async fn narrow_deletions(&mut self) -> Result<()> {
+        for (key, known) in self.index.deletions.clone() {
+            let mut deletion = with_objects(&self.index, &known);
+            if known.objects.is_none() {
+                let mut affected = BTreeSet::new();
+                for (span, object) in sample_objects(&self.index).collect::<Vec<_>>() {
+                    let selections: Vec<Selection> = selections_for(&known, span, object).cloned().collect();
+                    if !selections.is_empty() && self.may_have(object, selections).await? {
+                        affected.insert(object.revision);
+                    }
+                }
+                deletion.objects = Some(affected);
+            }
+            // While the shard's record lists it, it would come back as a new one.
+            let is_unsettled =
+                self.deletions.unsettled.iter().any(|unsettled| unsettled.epoch.0 == known.number);
+            let left = Some(deletion).filter(|left| {
+                is_unsettled || left.objects.as_ref().is_some_and(|objects| !objects.is_empty())
+            });
+            if left.as_ref() == Some(&known) || known.number > self.deletions.through {
+                continue;
+            }
+            let mut index = ArchiveIndex { changed: self.index.revision() + 1, ..self.index.clone() };
+            let rows = vec![deletion_row(&key, left.as_ref()), changed(index.changed)];
+            match left {
+                Some(left) => index.deletions.insert(key, left),
+                None => index.deletions.remove(&key),
+            };
+            self.write(rows, index).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether an object may have series of some selections.
+    async fn may_have(&self, object: &ArchivedObject, selections: Vec<Selection>) -> Result<bool> {
+        let rows = self.round.view.rows_of(object, |all| {
+            let downsampled =
+                of_kind(all, ArchivedRow::Kept).into_iter().filter(|_| object.downsampled_series != Some(0));
+            downsampled.chain(of_kind(all, ArchivedRow::Names)).collect()
+        });
+        match rows.await {
+            Ok(rows) => Ok(tokio::task::spawn_blocking(move || has_selected_series(&rows, &selections))
+                .await?
+                .unwrap_or(true)),
+            Err(error) if error.is_loss() => Ok(true),
+            Err(error) => Err(error.into()),
+        }
+    }
+}

@@ -1,0 +1,375 @@
+//! One round of a shard's leader, step by step as `ring/src/records/archive.rs` says.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use saturn_model::{ShardId, TenantId};
+use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject, ClusterId};
+use saturn_storage::{Engine, KeyValue, StoredObject};
+use sha2::{Digest as _, Sha256};
+
+use crate::error::ArchiveError;
+use crate::index::{
+    CLUSTER, Deletions, LISTED, PREFIX, ROWS, Span, StateRow, catalogue, changed, listed, new_name,
+    objects_in, read_index, replace, with_deletions,
+};
+use crate::objects::{self, Recipe, Uploaded};
+use crate::open_table;
+use crate::view::ArchiveView;
+
+/// Time between two listings of a shard's objects.
+const LIST_EVERY: Duration = Duration::from_secs(3600);
+
+/// A shard's Raft group and replicas, as its leader sees them within one term.
+pub trait ShardGroup: Sync {
+    /// The rows whose keys begin with a prefix.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    fn rows(&self, prefix: &str) -> Result<Vec<KeyValue>>;
+
+    /// The deletions in the shard's record.
+    ///
+    /// # Errors
+    /// If the node does not know the record.
+    fn deletions(&self) -> Result<Deletions>;
+
+    /// Changes rows, all or none.
+    fn write_rows(&self, rows: Vec<StateRow>) -> impl Future<Output = Result<()>> + Send;
+
+    /// Copies the samples of a span that this node lacks from a quorum of the replicas.
+    fn gather(&self, span: Span) -> impl Future<Output = Result<()>> + Send;
+
+    /// The round has come to one of `saturn_ring::steps::ARCHIVE_STEPS`.
+    fn reach(&self, _step: &str) {}
+
+    /// So many objects are still to be written in this round.
+    fn note_waiting(&self, _objects: usize) {}
+
+    /// An object was uploaded.
+    fn note_uploaded(&self, _object: &ArchivedObject) {}
+}
+
+/// What a leader remembers from round to round within its term.
+#[derive(Debug, Default)]
+pub struct LeaderState {
+    /// When the store was listed last.
+    pub(crate) listed: Option<Instant>,
+    /// For each span: the version of this node's segments and the revision of its objects when the two were compared.
+    pub(crate) compared: HashMap<Span, (u64, u64)>,
+    /// The same for spans that cannot be rewritten without a loss, and why.
+    refused: HashMap<Span, ((u64, u64), String)>,
+}
+
+impl LeaderState {
+    /// Makes the next round compare the index with a listing of the store.
+    pub fn list_again(&mut self) {
+        self.listed = None;
+    }
+
+    /// Whether the next round does that: the first of a term, and then one each hour.
+    pub fn is_listing_due(&self) -> bool {
+        self.listed.is_none_or(|listed| listed.elapsed() >= LIST_EVERY)
+    }
+}
+
+/// Something that a round left undone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pending {
+    /// The key of the object, such as `day/2026-01-31`.
+    pub key: String,
+    /// Why.
+    pub reason: String,
+    /// Whether samples are lost from the archive, so that waiting does not help.
+    pub is_loss: bool,
+}
+
+/// The circumstances of a round.
+#[derive(Debug)]
+pub struct Round<'a> {
+    /// The node's view of the archive.
+    pub view: &'a Arc<ArchiveView>,
+    /// The node's samples.
+    pub engine: &'a Engine,
+    /// The shard.
+    pub shard: ShardId,
+    /// The cluster, and the term of the shard's leader.
+    pub writer: (ClusterId, u64),
+    /// The wall clock.
+    pub now_ms: i64,
+    /// The clock that does not follow doubtful jumps. Every deletion by age uses it.
+    pub retention_ms: i64,
+    /// The tenants that want Parquet tables.
+    pub table_tenants: BTreeSet<TenantId>,
+    /// For shard 0: the settings of the cluster, as JSON.
+    pub settings: Option<Vec<u8>>,
+    /// Whether lost objects are replaced by whatever the nodes have.
+    pub accepts_loss: bool,
+}
+
+/// A round in progress.
+pub(crate) struct Archiver<'a, G> {
+    pub(crate) round: Round<'a>,
+    pub(crate) group: &'a G,
+    pub(crate) state: &'a mut LeaderState,
+    pub(crate) index: ArchiveIndex,
+    pub(crate) deletions: Deletions,
+}
+
+impl<'a> Round<'a> {
+    /// Brings the archive of the shard up to date. The leader must have applied all that its group has committed.
+    ///
+    /// # Errors
+    /// If the store or the group fails. What only concerns one object is returned as pending.
+    pub async fn run<G: ShardGroup>(self, group: &'a G, state: &'a mut LeaderState) -> Result<Vec<Pending>> {
+        // A deletion leaves the record after it has become a row, so this order misses none.
+        let (deletions, rows) = (group.deletions()?, group.rows(PREFIX)?);
+        let index = with_deletions(read_index(&rows), &deletions);
+        let mut archiver = Archiver { round: self, group, state, index, deletions };
+        if !rows.iter().any(|(key, _)| key == LISTED.as_bytes()) {
+            // Deletions become rows only in groups that have an archive.
+            archiver.group.write_rows(vec![listed(0)]).await?;
+            archiver.deletions = group.deletions()?;
+        }
+        archiver.run().await
+    }
+}
+
+impl<G: ShardGroup> Archiver<'_, G> {
+    async fn run(&mut self) -> Result<Vec<Pending>> {
+        let listing = self.check_store().await?;
+        self.archive_rows().await?;
+        self.expire().await?;
+        self.narrow_deletions().await?;
+        self.list().await?;
+        let (due, mut pending) = (self.due().await?, Vec::new());
+        for (at, (span, version)) in due.iter().enumerate() {
+            self.group.note_waiting(due.len() - at + pending.len());
+            let (reason, is_loss) = match self.archive_samples(*span, *version).await {
+                Ok(None) => {
+                    // A lost cluster gets back what is listed.
+                    self.list().await?;
+                    continue;
+                }
+                Ok(Some(loss)) => (loss, true),
+                Err(error) if ArchiveError::is_outage(&error) || error.is::<WriteFailed>() => {
+                    return Err(error);
+                }
+                Err(error) => (format!("{error:#}"), false),
+            };
+            pending.push(Pending { key: span.key(), reason, is_loss });
+        }
+        self.group.note_waiting(pending.len());
+        self.narrow_deletions().await?;
+        self.list().await?;
+        if let Some(listing) = listing {
+            self.clean(listing).await?;
+        }
+        Ok(pending)
+    }
+
+    /// Archives what the group has of rules, alerts and dashboards, and the settings of the cluster.
+    async fn archive_rows(&mut self) -> Result<()> {
+        let rows = self.group.rows("")?;
+        let rows: Vec<_> = rows.into_iter().filter(|(key, _)| !key.starts_with(PREFIX.as_bytes())).collect();
+        // What happens all the time is no reason for another object, and comes with the next one.
+        let is_quiet = |key: &[u8]| {
+            let key = String::from_utf8_lossy(key);
+            !key.starts_with("event/") && !key.contains("/state/")
+        };
+        let changing = rows.iter().filter(|(key, _)| is_quiet(key));
+        let hash = changing.fold(Sha256::new(), |hash, (key, value)| {
+            let lengths = [key.len(), value.len()].map(|length| (length as u64).to_le_bytes());
+            hash.chain_update(lengths.concat()).chain_update(key).chain_update(value)
+        });
+        if !rows.is_empty() || self.index.objects.contains_key(ROWS) {
+            self.archive_content(ROWS, hash, postcard::to_allocvec(&rows)?).await?;
+        }
+        if let Some(content) = self.round.settings.take() {
+            self.archive_content(CLUSTER, Sha256::new().chain_update(&content), content).await?;
+        }
+        Ok(())
+    }
+
+    /// Archives a small object, if its hash is new.
+    async fn archive_content(&mut self, key: &str, hash: Sha256, content: Vec<u8>) -> Result<()> {
+        let hash = u64::from_le_bytes(*hash.finalize().first_chunk().expect("a SHA-256 has 32 bytes"));
+        let view = self.round.view;
+        if self
+            .index
+            .objects
+            .get(key)
+            .is_some_and(|object| object.hash == hash && view.unreadable(object).is_none())
+        {
+            return Ok(());
+        }
+        let name = new_name(self.round.shard, key, self.round.writer);
+        view.bucket().create(&name, &content).await?;
+        let object = ArchivedObject { name, hash, bytes: content.len() as u64, ..ArchivedObject::default() };
+        self.replace(&[], Some((key, object))).await
+    }
+
+    /// Takes objects out of the index, and names one that is uploaded.
+    pub(crate) async fn replace(
+        &mut self,
+        removed: &[String],
+        added: Option<(&str, ArchivedObject)>,
+    ) -> Result<()> {
+        let (revision, at_ms) = (self.index.revision() + 1, self.round.now_ms.max(self.round.retention_ms));
+        let mut index = ArchiveIndex { changed: revision, ..self.index.clone() };
+        let mut rows = vec![changed(revision)];
+        for key in removed.iter().filter(|key| added.as_ref().is_none_or(|(added, _)| added != key)) {
+            rows.extend(replace(&mut index, (key, None), at_ms));
+        }
+        if let Some((key, object)) = added {
+            rows.extend(replace(
+                &mut index,
+                (key, Some(ArchivedObject { revision, at_ms, ..object })),
+                at_ms,
+            ));
+        }
+        self.write(rows, index).await
+    }
+
+    pub(crate) async fn write(&mut self, rows: Vec<StateRow>, index: ArchiveIndex) -> Result<()> {
+        self.group.write_rows(rows).await.context(WriteFailed)?;
+        self.index = index;
+        Ok(())
+    }
+
+    /// A number that changes with the objects of a span.
+    pub(crate) fn revision_of(&self, span: Span) -> u64 {
+        objects_in(&self.index, span.range()).iter().map(|(_, object)| object.revision).max().unwrap_or(0)
+    }
+
+    /// Reads the objects of a time range. Also returns why some of them are lost.
+    pub(crate) async fn load(
+        &self,
+        range: std::ops::Range<i64>,
+    ) -> Result<(Vec<StoredObject>, Vec<(u64, String)>)> {
+        let (mut objects, mut lost) = (Vec::new(), Vec::new());
+        for (span, object) in objects_in(&self.index, range) {
+            match self.round.view.load(&self.index, span, object).await {
+                Ok(stored) => objects.push(stored),
+                Err(error) if error.is_loss() => lost.push((object.samples, error.to_string())),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok((objects, lost))
+    }
+
+    /// Replaces the objects of a span by their union with the nodes' samples. Returns why not, if that would lose samples.
+    async fn archive_samples(&mut self, span: Span, version: u64) -> Result<Option<String>> {
+        let Round { shard, accepts_loss, .. } = self.round;
+        let versions = (version, self.revision_of(span));
+        let known = objects_in(&self.index, span.range());
+        let is_lost = known.iter().any(|(_, object)| self.round.view.unreadable(object).is_some());
+        if let Some((_, reason)) =
+            self.state.refused.get(&span).filter(|(then, _)| *then == versions && is_lost && !accepts_loss)
+        {
+            return Ok(Some(reason.clone()));
+        }
+        let keys: Vec<String> = known.iter().map(|(span, _)| span.key()).collect();
+        let samples: u64 = known.iter().map(|(_, object)| object.samples).sum();
+        self.group.gather(span).await?;
+        let (replaced, lost) = self.load(span.range()).await?;
+        let accepted: u64 = lost.iter().filter(|_| accepts_loss).map(|(samples, _)| samples).sum();
+        let (key, replaced) = (span.key(), Arc::new(replaced));
+        let recipe = Recipe {
+            name: new_name(shard, &key, self.round.writer),
+            engine: self.round.engine.clone(),
+            shard,
+            span,
+            replaced: Arc::clone(&replaced),
+            deleted_through: self.deletions.through,
+            samples_min: samples - accepted,
+        };
+        let object = match objects::upload(self.round.view.bucket(), recipe).await? {
+            Uploaded::Object(object) => Some(object),
+            Uploaded::Empty => None,
+            Uploaded::Shrunk(missing) => {
+                let cause = lost.first().map_or("the new object would be smaller", |(_, cause)| cause);
+                let reason = format!("{cause}, and the nodes lack {missing} of its samples");
+                self.state.refused.insert(span, (versions, reason.clone()));
+                return Ok(Some(reason));
+            }
+        };
+        if let Some(object) = &object {
+            self.group.reach("archive: uploaded");
+            self.group.note_uploaded(object);
+        }
+        // A day is not looked at again once it is named, so its tables come first.
+        if span.is_day() {
+            self.publish(span, Arc::unwrap_or_clone(replaced)).await?;
+        }
+        if object.is_some() || !keys.is_empty() {
+            self.replace(&keys, object.map(|object| (key.as_str(), object))).await?;
+            self.group.reach("archive: named");
+        }
+        self.state.compared.insert(span, (version, self.revision_of(span)));
+        Ok(None)
+    }
+
+    /// Writes the Parquet tables of a day. `archived`: the objects that its new one replaces.
+    async fn publish(&self, day: Span, mut archived: Vec<StoredObject>) -> Result<()> {
+        let Round { shard, view, ref table_tenants, .. } = self.round;
+        // A deleted tenant has no settings any more.
+        let deleting =
+            archived.iter().flat_map(|object| &object.deletions).map(|deletion| deletion.tenant.clone());
+        let mut outdated: BTreeSet<TenantId> = deleting.collect();
+        if !table_tenants.is_empty() {
+            outdated.extend(table_tenants.iter().filter(|_| !archived.is_empty()).cloned());
+            let range = open_table::range(day);
+            for edge in [*range.start()..day.start.0, day.end.0..range.end() + 1] {
+                archived.extend(self.load(edge).await?.0);
+            }
+            let (engine, tenants) = (self.round.engine.clone(), table_tenants.clone());
+            let tables = tokio::task::spawn_blocking(move || {
+                open_table::tables(&engine, (shard, day), &archived, &tenants)
+            });
+            for (tenant, table) in tables.await.context("cannot make tables for the archive")?? {
+                view.bucket().publish(&open_table::name(&tenant, shard, day), table).await?;
+                outdated.remove(&tenant);
+            }
+        }
+        if !outdated.is_empty() {
+            view.bucket()
+                .delete(outdated.iter().map(|tenant| open_table::name(tenant, shard, day)).collect())
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Writes a catalogue, if there is none of the latest revision.
+    async fn list(&mut self) -> Result<()> {
+        if !self.index.is_unlisted() {
+            return Ok(());
+        }
+        let (revision, Round { shard, now_ms: at_ms, writer: (cluster, _), .. }) =
+            (self.index.revision(), &self.round);
+        let listing = ArchiveCatalogue { cluster: *cluster, at_ms: *at_ms, index: self.index.clone() };
+        match self
+            .round
+            .view
+            .bucket()
+            .create(&catalogue(*shard, revision), &serde_json::to_vec(&listing)?)
+            .await
+        {
+            // A leader before has written it, and has not come to the next step.
+            Ok(()) | Err(ArchiveError::Exists(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        self.group.reach("archive: catalogue written");
+        let index = ArchiveIndex { listed: revision, ..self.index.clone() };
+        self.write(vec![listed(revision)], index).await?;
+        self.group.reach("archive: listed");
+        Ok(())
+    }
+}
+
+/// The change may have taken effect, so the round must end and read the rows again.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot change the index of the archive")]
+struct WriteFailed;

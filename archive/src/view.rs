@@ -1,0 +1,314 @@
+//! What the archive has of this node's shards, for the storage engine: it reads samples there that are gone here.
+
+use std::collections::{HashMap, HashSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, RwLock};
+use saturn_model::{Selection, ShardId, TimestampMs};
+use saturn_ring::{ArchiveDeletion, ArchiveIndex, ArchivedObject};
+use saturn_storage::{Archive, ArchivedDay, ArchivedRow, KeyValue, Rows, StoredObject, check_archived};
+use tokio::runtime::Handle;
+
+use crate::error::ArchiveError;
+use crate::index::{
+    Deletions, LISTED, PREFIX, Span, objects_in, pending_deletions, read_index, with_deletions,
+};
+use crate::object::{Directory, ObjectSummary, Row};
+use crate::reader::Reader;
+
+/// How long a query waits for the archive.
+const READ_MAX: Duration = Duration::from_secs(10);
+/// How long retention does.
+const COMPARE_MAX: Duration = Duration::from_secs(600);
+/// After it did not answer, for so long nobody asks.
+const REST: Duration = Duration::from_secs(15);
+
+/// How long an early release is in force. Old days that are imported later stay for their retention.
+const RELEASE_HOLDS: Duration = Duration::from_secs(3600);
+
+/// What the archive has of a node's shards.
+#[derive(Debug)]
+pub struct ArchiveView {
+    reader: Reader,
+    /// Where requests run; the engine waits for them.
+    runtime: Handle,
+    kept: Option<Duration>,
+    shards: RwLock<HashMap<ShardId, ShardView>>,
+    /// Objects that the store has lost or damaged, by name, with the error.
+    unreadable: Mutex<HashMap<String, String>>,
+    /// Before which time samples go early, and when a node asked for that last.
+    releases: Mutex<HashMap<ShardId, (TimestampMs, Instant)>>,
+    /// When it did not answer.
+    failed: Mutex<Option<Instant>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct ShardView {
+    index: Arc<ArchiveIndex>,
+    deleted_through: u64,
+    /// The rows by which a change of the index is noticed.
+    watched: Vec<KeyValue>,
+}
+
+pub(crate) fn summary(object: &ArchivedObject) -> ObjectSummary {
+    ObjectSummary { bytes: object.bytes, directory_bytes: object.directory_bytes }
+}
+
+impl ArchiveView {
+    /// Requests run on `runtime`. `kept`: the archive's own retention.
+    pub fn new(reader: Reader, runtime: Handle, kept: Option<Duration>) -> Self {
+        Self {
+            reader,
+            runtime,
+            kept,
+            shards: RwLock::default(),
+            unreadable: Mutex::default(),
+            releases: Mutex::default(),
+            failed: Mutex::default(),
+        }
+    }
+
+    /// Where the objects are.
+    pub fn bucket(&self) -> &crate::Bucket {
+        self.reader.bucket()
+    }
+
+    pub(crate) fn reader(&self) -> &Reader {
+        &self.reader
+    }
+
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
+    /// Takes over what a shard's Raft group knows. `rows` reads those with a prefix, and `deletions` must have been read before. Whether
+    /// anything has changed.
+    ///
+    /// # Errors
+    /// Those of `rows`.
+    pub fn refresh<E>(
+        &self,
+        shard: ShardId,
+        deletions: &Deletions,
+        rows: impl Fn(&str) -> Result<Vec<KeyValue>, E>,
+    ) -> Result<bool, E> {
+        let watched = [rows(LISTED)?, rows(ArchiveDeletion::ROWS)?].concat();
+        if self
+            .shards
+            .read()
+            .get(&shard)
+            .is_some_and(|known| known.watched == watched && known.deleted_through == deletions.through)
+        {
+            return Ok(false);
+        }
+        let index = Arc::new(with_deletions(read_index(&rows(PREFIX)?), deletions));
+        self.shards.write().insert(shard, ShardView { index, deleted_through: deletions.through, watched });
+        Ok(true)
+    }
+
+    /// Forgets the shards that the node no longer holds.
+    pub fn retain(&self, held: &[ShardId]) {
+        self.shards.write().retain(|shard, _| held.contains(shard));
+    }
+
+    /// Tries the store again at once, although it failed a moment ago.
+    pub fn resume(&self) {
+        *self.failed.lock() = None;
+    }
+
+    /// The index of a shard, as of the last refresh.
+    pub fn index(&self, shard: ShardId) -> Arc<ArchiveIndex> {
+        self.shards.read().get(&shard).map(|known| Arc::clone(&known.index)).unwrap_or_default()
+    }
+
+    /// Why an object cannot be read, if that is known.
+    pub(crate) fn unreadable(&self, object: &ArchivedObject) -> Option<String> {
+        self.unreadable.lock().get(&object.name).cloned()
+    }
+
+    /// Notes which objects of an index a listing of the store lacks.
+    pub(crate) fn note_listing(&self, index: &ArchiveIndex, present: &HashSet<&str>) {
+        let mut unreadable = self.unreadable.lock();
+        for ArchivedObject { name, .. } in index.objects.values() {
+            let missing = ArchiveError::NotFound(name.clone()).to_string();
+            if !present.contains(name.as_str()) {
+                unreadable.insert(name.clone(), missing);
+            } else if unreadable.get(name) == Some(&missing) {
+                unreadable.remove(name);
+            }
+        }
+    }
+
+    /// Reads a whole object from the store, not from the cache, and compares its samples with their checksums.
+    pub(crate) async fn load(
+        &self,
+        index: &ArchiveIndex,
+        span: Span,
+        object: &ArchivedObject,
+    ) -> Result<StoredObject, ArchiveError> {
+        let loading = async {
+            let directory = self.reader.directory(&object.name, Some(summary(object))).await?;
+            let values = self.reader.fetch(&object.name, &directory.rows).await?;
+            let rows: Rows = directory.rows.iter().map(|row| row.key.clone()).zip(values).collect();
+            let stored =
+                StoredObject { start: span.start, rows, deletions: pending_deletions(index, span, object) };
+            let checking = tokio::task::spawn_blocking(move || (count(&stored), stored));
+            let (counted, stored) =
+                checking.await.map_err(|error| ArchiveError::Invalid(error.to_string()))?;
+            match counted {
+                Ok(counted) if counted == (object.series, object.samples) => Ok(stored),
+                Ok((_, samples)) => Err(ArchiveError::damaged(
+                    &object.name,
+                    format!("it has {samples} samples, expected {}", object.samples),
+                )),
+                Err(error) => Err(ArchiveError::damaged(&object.name, error.to_string())),
+            }
+        };
+        let loaded = loading.await;
+        match &loaded {
+            Ok(_) => drop(self.unreadable.lock().remove(&object.name)),
+            Err(error) if error.is_loss() => {
+                drop(self.unreadable.lock().insert(object.name.clone(), error.to_string()))
+            }
+            Err(_) => {}
+        }
+        loaded
+    }
+
+    /// Lets the samples of a shard before some time go, as far as the archive has them.
+    pub fn release(&self, shard: ShardId, before: TimestampMs) {
+        let before = before.max(self.release_before(shard));
+        self.releases.lock().insert(shard, (before, Instant::now()));
+    }
+
+    /// Whether the archive has an object of a whole day.
+    pub fn has_day(&self, shard: ShardId, day: TimestampMs) -> bool {
+        self.index(shard).listed(&Span::day(day.0).key()).is_some()
+    }
+
+    fn known(&self, shard: ShardId, day: TimestampMs) -> Result<ArchivedObject, String> {
+        self.index(shard)
+            .objects
+            .get(&Span::day(day.0).key())
+            .cloned()
+            .ok_or_else(|| format!("the archive has no samples of shard {shard} from {day} ms on"))
+    }
+
+    /// Waits for something from the archive, for threads that may block.
+    fn wait<T>(
+        &self,
+        limit: Duration,
+        reading: impl Future<Output = Result<T, ArchiveError>>,
+    ) -> Result<T, String> {
+        if self.failed.lock().is_some_and(|failed| failed.elapsed() < REST) {
+            return Err("it did not answer a moment ago".into());
+        }
+        let read = self.runtime.block_on(async { tokio::time::timeout(limit, reading).await });
+        // One damaged object says nothing about the others.
+        let is_away = matches!(read, Err(_) | Ok(Err(ArchiveError::Unavailable { .. })));
+        *self.failed.lock() = is_away.then(Instant::now);
+        let read = match read {
+            Ok(read) => read.map_err(|error| text(&error)),
+            Err(_) => Err(format!("it did not answer within {} s", limit.as_secs())),
+        };
+        read.inspect_err(|error| {
+            tracing::warn!(error, "cannot read the archive; answers lack most samples of old days")
+        })
+    }
+
+    /// Some rows of an object, by their keys.
+    pub(crate) async fn rows_of(
+        &self,
+        object: &ArchivedObject,
+        choose: impl Fn(&Directory) -> Vec<Row>,
+    ) -> Result<Rows, ArchiveError> {
+        let directory = self.reader.directory(&object.name, Some(summary(object))).await?;
+        let rows = choose(&directory);
+        let values = self.reader.rows(&[(&object.name, &rows)]).await?.swap_remove(0);
+        Ok(rows.into_iter().map(|row| row.key).zip(values).collect())
+    }
+}
+
+/// The rows of a kind.
+pub(crate) fn of_kind(directory: &Directory, kind: ArchivedRow) -> Vec<Row> {
+    directory.rows.iter().filter(|row| ArchivedRow::of(&row.key) == Some(kind)).cloned().collect()
+}
+
+/// With its cause.
+pub(crate) fn text(error: &ArchiveError) -> String {
+    let source = std::error::Error::source(error).map(|source| format!(": {source}"));
+    format!("{error}{}", source.unwrap_or_default())
+}
+
+/// The series and samples of an object. Blocks.
+fn count(object: &StoredObject) -> Result<(u64, u64), saturn_storage::StorageError> {
+    let rows = |kind| {
+        object
+            .rows
+            .iter()
+            .filter(move |(key, _)| ArchivedRow::of(key) == Some(kind))
+            .map(|(_, row)| row.clone())
+    };
+    check_archived(
+        object.start,
+        &rows(ArchivedRow::Names).collect::<Vec<_>>(),
+        &mut rows(ArchivedRow::Page).map(Ok),
+    )
+}
+
+/// The objects of a time range that a restore would find.
+fn listed_in(index: &ArchiveIndex, range: Range<i64>) -> impl Iterator<Item = (Span, &ArchivedObject)> {
+    objects_in(index, range).into_iter().filter(|(_, object)| object.revision <= index.listed)
+}
+
+impl Archive for ArchiveView {
+    fn revision(&self, shard: ShardId, range: Range<i64>) -> u64 {
+        listed_in(&self.index(shard), range).map(|(_, object)| object.revision).max().unwrap_or(0)
+    }
+
+    fn objects(&self, shard: ShardId, range: Range<i64>) -> Result<Vec<StoredObject>, String> {
+        let index = self.index(shard);
+        let loading: Vec<_> =
+            listed_in(&index, range).map(|(span, object)| self.load(&index, span, object)).collect();
+        if loading.is_empty() {
+            Ok(Vec::new())
+        } else {
+            self.wait(COMPARE_MAX, futures::future::try_join_all(loading))
+        }
+    }
+
+    fn deleted_through(&self, shard: ShardId) -> u64 {
+        self.shards.read().get(&shard).map_or(0, |known| known.deleted_through)
+    }
+
+    fn pending_deletions(&self, shard: ShardId, day: TimestampMs) -> Option<Vec<Selection>> {
+        let (index, day) = (self.index(shard), Span::day(day.0));
+        Some(pending_deletions(&index, day, index.objects.get(&day.key())?))
+    }
+
+    fn kept(&self) -> Option<Duration> {
+        self.kept
+    }
+
+    fn release_before(&self, shard: ShardId) -> TimestampMs {
+        let release = self.releases.lock().get(&shard).copied();
+        release
+            .filter(|(_, asked)| asked.elapsed() < RELEASE_HOLDS)
+            .map_or(TimestampMs(i64::MIN), |(before, _)| before)
+    }
+
+    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<Rows>, String> {
+        let objects: Result<Vec<ArchivedObject>, String> =
+            days.iter().map(|wanted| self.known(shard, wanted.day)).collect();
+        let objects = objects?;
+        let read = objects.iter().zip(days).map(|(object, wanted)| {
+            self.rows_of(object, |directory| {
+                let selected = wanted.select(directory.rows.iter().map(|row| row.key.as_slice()));
+                selected.into_iter().map(|at| directory.rows[at].clone()).collect()
+            })
+        });
+        self.wait(READ_MAX, futures::future::try_join_all(read))
+    }
+}

@@ -1,0 +1,173 @@
+//! Forms a new cluster from the surviving nodes after the loss of a majority. `recovery.rs` has each node's part.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use saturn_proto::peer::RecoverRequest;
+use saturn_proto::report::RecoveryReport;
+use saturn_ring::{ClusterId, Liveness, NodeId, Recovery, Survivor};
+use uuid::Uuid;
+
+use crate::clock;
+use crate::core::{Cluster, Refusal};
+use crate::metadata::authority::Authority;
+use crate::metadata::raft::reseed::FORMER_CLUSTER_ROW;
+use crate::recovery::{NodeState, RecoveryStep};
+
+/// How long a node may take for a step.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Cluster {
+    /// Says what a recovery would do. Changes nothing.
+    ///
+    /// # Errors
+    /// If the cluster has its majority, or a node that is up does not answer.
+    pub async fn plan_recovery(&self) -> Result<RecoveryReport, Refusal> {
+        Ok(self.survey(&self.authority()?).await?.1)
+    }
+
+    /// Has all nodes that are up restart as a new cluster. `lost`: the members that the operator has declared lost.
+    ///
+    /// # Errors
+    /// Those of [`Cluster::plan_recovery`]; if other members are lost than `lost`; or if a node cannot store the plan.
+    pub async fn recover(&self, lost: &[&str]) -> Result<RecoveryReport, Refusal> {
+        let authority = &self.authority()?;
+        let (recovery, report, nodes) = self.survey(authority).await?;
+        if lost.len() != report.lost.len() || !report.lost.iter().all(|id| lost.contains(&id.as_str())) {
+            return Err(Refusal::Harmful(format!(
+                "nothing was changed: confirm the loss of exactly these nodes with lost={}",
+                report.lost.join(",")
+            )));
+        }
+        if let Err(error) = self.on_all(authority, &nodes, RecoveryStep::Store(Box::new(recovery))).await {
+            let discarded = self.on_all(authority, &nodes, RecoveryStep::Discard).await;
+            let advice = discarded.map_or(
+                "repeat the command, or remove recovery.json from that node's data directory",
+                |_| "nothing was changed",
+            );
+            return Err(Refusal::Unavailable(format!("{error}; {advice}")));
+        }
+        // This node is the last one, because it must reach the others.
+        let others: Vec<NodeId> = nodes.into_iter().filter(|node| *node != authority.me).collect();
+        let restarted = self.on_all(authority, &others, RecoveryStep::Restart).await;
+        self.on_all(authority, std::slice::from_ref(&authority.me), RecoveryStep::Restart).await?;
+        restarted.map_err(|error| {
+            Refusal::Unavailable(format!("{error}; restart that node to finish the recovery"))
+        })?;
+        Ok(report)
+    }
+
+    /// The cluster from which this one was recovered, if it was.
+    pub fn former_cluster(&self) -> Option<ClusterId> {
+        let rows = self
+            .held_shards()
+            .ok()?
+            .into_iter()
+            .filter_map(|shard| self.rows(shard, FORMER_CLUSTER_ROW).ok());
+        rows.flatten().find_map(|(_, value)| Uuid::from_slice(&value).ok()).map(ClusterId)
+    }
+
+    /// Returns the plan, its description, and the nodes that are up.
+    async fn survey(
+        &self,
+        authority: &Authority,
+    ) -> Result<(Recovery, RecoveryReport, Vec<NodeId>), Refusal> {
+        let members = self.0.view.borrow().members.clone();
+        let others = members
+            .iter()
+            .filter(|state| state.liveness != Liveness::Down && state.member.id != authority.me);
+        let nodes: Vec<NodeId> =
+            others.map(|state| state.member.id.clone()).chain([authority.me.clone()]).collect();
+        let states = self.on_all(authority, &nodes, RecoveryStep::Report).await?;
+        let survivors: Vec<Survivor> = states.iter().filter_map(|state| state.survivor.clone()).collect();
+        let no_survivor = || Refusal::Invalid("no node that is up has a member's data directory".into());
+        let recovery = Recovery::plan(ClusterId(Uuid::new_v4()), &survivors).ok_or_else(no_survivor)?;
+        if !recovery.is_needed() {
+            let text = "the cluster has a majority and needs no recovery: replace a lost node with `saturnctl ring replace`";
+            return Err(Refusal::Harmful(text.into()));
+        }
+        let report = RecoveryReport {
+            former_cluster: recovery.former.to_string(),
+            survivors: recovery.placement.members.iter().map(|member| member.id.to_string()).collect(),
+            lost: recovery.lost_nodes.iter().map(NodeId::to_string).collect(),
+            replication_factor: recovery.placement.replication_factor,
+            former_replication_factor: authority.placement.load().replication_factor,
+            losses: losses(&recovery, &states),
+        };
+        Ok((recovery, report, nodes))
+    }
+
+    /// Has all `nodes` take a step. Returns the first error, after all have answered.
+    async fn on_all(
+        &self,
+        authority: &Authority,
+        nodes: &[NodeId],
+        step: RecoveryStep,
+    ) -> Result<Vec<NodeState>, Refusal> {
+        let step = &step;
+        let on = async |node: &NodeId| {
+            let state = if *node == authority.me {
+                self.0.participant().take(authority, step)
+            } else {
+                ask(authority, node, step).await
+            };
+            state.map_err(|error| {
+                Refusal::Unavailable(format!("{node} cannot take part in the recovery yet: {error:#}"))
+            })
+        };
+        futures::future::join_all(nodes.iter().map(on)).await.into_iter().collect()
+    }
+}
+
+async fn ask(authority: &Authority, node: &NodeId, step: &RecoveryStep) -> anyhow::Result<NodeState> {
+    let mut client = authority.groups.control().client(node).map_err(anyhow::Error::msg)?;
+    let cluster = Bytes::copy_from_slice(authority.placement.load().cluster.0.as_bytes());
+    let call = client.recover(RecoverRequest { cluster, step: serde_json::to_vec(step)?.into() });
+    let reply =
+        tokio::time::timeout(STEP_TIMEOUT, call).await.context("no answer")?.map_err(
+            |status| match status.code() {
+                tonic::Code::Unimplemented => {
+                    anyhow::anyhow!("it runs an older version of saturn: upgrade it")
+                }
+                _ => anyhow::anyhow!("{}", status.message()),
+            },
+        )?;
+    Ok(serde_json::from_slice(&reply.into_inner().state)?)
+}
+
+/// What is or may be missing in the new cluster.
+fn losses(recovery: &Recovery, states: &[NodeState]) -> Vec<String> {
+    let (lost, shards) = (recovery.lost_shards.len(), recovery.placement.shard_count());
+    let mut losses = Vec::new();
+    if lost > 0 {
+        losses.push(format!(
+            "{lost} of {shards} shards have no surviving replica: their samples, rules, silences and dashboards are lost, unless an archive has them"
+        ));
+    }
+    if recovery.shards_without_quorum > lost {
+        losses.push(format!(
+            "{} of {shards} shards may miss the last samples, deletions and changes of rules that only the lost nodes acknowledged",
+            recovery.shards_without_quorum - lost
+        ));
+    }
+    if recovery.member_list_lacks_quorum {
+        losses.push("the last changes of tenants and API keys may be missing, so a key that was just revoked may work again".into());
+    }
+    for state in states {
+        let Some(Survivor { id, .. }) = &state.survivor else { continue };
+        if state.incomplete_shards > 0 {
+            losses.push(format!(
+                "{id} had not finished copying {} shards after it lost data",
+                state.incomplete_shards
+            ));
+        }
+        if let Some(since_ms) = state.behind_since_ms {
+            losses.push(format!(
+                "{id} has not caught up with the other replicas since {}",
+                clock::rfc3339(since_ms)
+            ));
+        }
+    }
+    losses
+}

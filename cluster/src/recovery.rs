@@ -1,0 +1,130 @@
+//! A node's part in forming a new cluster after the loss of a majority (`operator/recovery.rs` coordinates it).
+//!
+//! The node stores the plan in `recovery.json` and restarts. Before it contacts any other node, it replaces its Raft log and its placement,
+//! and then removes the file. Each step can be repeated after a crash. The former Raft log stays in `raft.before-recovery`.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use prometheus_client::registry::Registry;
+use saturn_ring::{Member, Recovery, Survivor};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use crate::files::replace_file;
+use crate::membership::durability::LostShards;
+use crate::membership::identity::{DataDir, Losses};
+use crate::membership::neighbours::Neighbours;
+use crate::metadata::authority::Authority;
+use crate::metadata::raft::reseed::reseed;
+use crate::shards::deletions;
+use crate::stage::LocalNode;
+
+/// What the coordinating node asks of each node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum RecoveryStep {
+    /// Only report the state.
+    Report,
+    /// Store the plan.
+    Store(Box<Recovery>),
+    /// Remove the plan, because another node could not store it.
+    Discard,
+    /// Restart, and apply the plan.
+    Restart,
+}
+
+/// The state of a node before a recovery.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct NodeState {
+    /// `None` for a frontend, and for a node with a new data directory.
+    pub(crate) survivor: Option<Survivor>,
+    /// Since when the node may have missed writes (Unix milliseconds).
+    pub(crate) behind_since_ms: Option<i64>,
+    /// The number of shards that it had not finished copying after it lost its disk.
+    pub(crate) incomplete_shards: usize,
+}
+
+/// Carries out the steps on this node.
+#[derive(Clone)]
+pub(crate) struct Participant {
+    pub(crate) me: Member,
+    pub(crate) data: DataDir,
+    pub(crate) neighbours: Arc<Neighbours>,
+    pub(crate) lost_shards: Arc<LostShards>,
+    /// Notified when the node must restart.
+    pub(crate) restart: Arc<Notify>,
+}
+
+impl Participant {
+    pub(crate) fn take(&self, authority: &Authority, step: &RecoveryStep) -> anyhow::Result<NodeState> {
+        match step {
+            RecoveryStep::Report => {}
+            RecoveryStep::Store(recovery) => {
+                replace_file(&self.data.recovery_path(), &serde_json::to_vec(recovery)?)?
+            }
+            RecoveryStep::Discard => remove(&self.data.recovery_path())?,
+            RecoveryStep::Restart => self.restart.notify_one(),
+        }
+        let survivor = self.data.was_member().then(|| Survivor {
+            id: self.me.id.clone(),
+            generation: self.me.generation,
+            placement: (*authority.placement.load()).clone(),
+            applied: authority.groups.applied(),
+        });
+        Ok(NodeState {
+            survivor,
+            behind_since_ms: self.neighbours.behind().since_ms(),
+            incomplete_shards: self.lost_shards.shards().len(),
+        })
+    }
+}
+
+/// Applies a stored plan, if there is one. Blocks.
+pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::Result<()> {
+    let file = data.recovery_path();
+    if !file.exists() {
+        return Ok(());
+    }
+    let bytes = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
+    let recovery: Recovery =
+        serde_json::from_slice(&bytes).with_context(|| format!("{} is damaged", file.display()))?;
+    let (raft, placement) = (data.raft_path(), &recovery.placement);
+    let (new, former) = (raft.with_extension("new"), raft.with_extension("before-recovery"));
+    // It says that `new` was written completely.
+    let written = raft.with_extension(format!("recovered-{}", placement.cluster));
+    if !written.exists() {
+        remove(&new)?;
+        remove(&former)?;
+        futures::executor::block_on(reseed((&raft, &new), (&me.id, me.generation.into()), &recovery))?;
+        replace_file(&written, b"")?;
+    }
+    if new.exists() {
+        if raft.exists() {
+            fs::rename(&raft, &former).with_context(|| format!("cannot rename {}", raft.display()))?;
+        }
+        fs::rename(&new, &raft).with_context(|| format!("cannot rename {}", new.display()))?;
+    }
+    // No replica is left to copy from, and the operator has accepted that.
+    let losses = Losses { is_lacking: false, former: None, ..data.load_losses()? };
+    data.save_losses(losses)?;
+    let none_lost = LostShards::new(losses, placement.shard_count(), &mut Registry::default());
+    deletions::carry_out(engine, &me.id, &none_lost, placement)?;
+    data.save_placement(placement)?;
+    remove(&file)?;
+    remove(&written)?;
+    tracing::warn!(former = %recovery.former, cluster = %placement.cluster, "this node continues in a recovered cluster");
+    Ok(())
+}
+
+/// Removes a file or directory durably, if it exists.
+fn remove(path: &Path) -> anyhow::Result<()> {
+    if !path.exists() {
+        return Ok(());
+    }
+    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    let synced =
+        removed.and_then(|()| path.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all()));
+    synced.with_context(|| format!("cannot remove {}", path.display()))
+}

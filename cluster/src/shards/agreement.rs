@@ -1,0 +1,192 @@
+//! What downsampling and the archive ask of the other replicas of a shard: that a quorum has the same samples.
+//!
+//! Every acknowledged sample is on a quorum. So a node that has all samples of some quorum has every acknowledged one, also while a minority
+//! of the replicas is down.
+
+use std::collections::BTreeSet;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
+use saturn_ring::{NodeId, ShardRecord};
+use saturn_storage::Replicas;
+use tokio::runtime::Handle;
+
+use crate::core::{Cluster, Core};
+use crate::shards::repair::Comparison;
+use crate::shards::transfer::{Windows, windows_of_day};
+
+/// How long the comparison of a day may take.
+const AGREE_WITHIN: Duration = Duration::from_secs(600);
+/// Time between two checks whether the engine is being closed.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// The storage engine's way to the other replicas. It is weak, because the cluster owns the engine.
+#[derive(Debug)]
+pub(crate) struct Agreement {
+    core: Weak<Core>,
+    runtime: Handle,
+}
+
+impl Agreement {
+    pub(crate) fn new(core: &Arc<Core>, runtime: &Handle) -> Self {
+        Self { core: Arc::downgrade(core), runtime: runtime.clone() }
+    }
+}
+
+impl Replicas for Agreement {
+    fn agree(&self, shard: ShardId, day: TimestampMs, is_stopping: &dyn Fn() -> bool) -> bool {
+        let (core, (sender, answer)) = (Weak::clone(&self.core), mpsc::channel());
+        let asking = self.runtime.spawn(async move {
+            let Some(cluster) = core.upgrade().map(Cluster) else { return };
+            let agreed = tokio::time::timeout(AGREE_WITHIN, cluster.agree(shard, day)).await;
+            let agreed = agreed.context("the comparison takes too long").flatten();
+            if let Err(error) = &agreed {
+                tracing::debug!(%shard, day = day.0, error = format!("{error:#}"), "a day is not downsampled yet");
+            }
+            _ = sender.send(agreed.is_ok());
+        });
+        loop {
+            match answer.recv_timeout(CHECK_EVERY) {
+                Err(RecvTimeoutError::Timeout) if !is_stopping() => {}
+                answered => {
+                    asking.abort();
+                    return answered.unwrap_or(false);
+                }
+            }
+        }
+    }
+}
+
+/// A shard of which this node has a complete replica, and the other nodes that could form a quorum with it.
+struct Quorum {
+    record: ShardRecord,
+    others: Vec<NodeId>,
+    /// The slots that are still needed.
+    missing: usize,
+}
+
+impl Quorum {
+    fn count(&mut self, node: &NodeId) {
+        self.missing =
+            self.missing.saturating_sub(self.record.slots.iter().filter(|slot| *slot == node).count());
+    }
+
+    /// The next node to ask, unless the quorum is reached.
+    fn next(&mut self) -> Option<NodeId> {
+        self.others.pop().filter(|_| self.missing > 0)
+    }
+}
+
+impl Cluster {
+    fn quorum(&self, shard: ShardId) -> anyhow::Result<Quorum> {
+        let placement = self.authority()?.placement.load();
+        let record = placement.record(shard).context("there is no such shard")?.clone();
+        ensure!(record.slots.contains(self.id()), "this node has no complete replica of the shard");
+        ensure!(!self.0.lost_shards.contains(shard), "this node's disk lost data and is being repaired");
+        let view = self.0.view.borrow();
+        let others =
+            record.holders().filter(|node| *node != self.id() && view.is_alive(node)).cloned().collect();
+        let mut quorum = Quorum { missing: record.quorum(), record, others };
+        quorum.count(self.id());
+        Ok(quorum)
+    }
+
+    /// Succeeds if a quorum with this node has the same samples of a day. Otherwise it copies what this node lacks, for the next time.
+    async fn agree(&self, shard: ShardId, day: TimestampMs) -> anyhow::Result<()> {
+        let (transfers, mut quorum) = (self.serving()?.mover.transfers(), self.quorum(shard)?);
+        let wanted = Windows::only_days(vec![day]);
+        let mut has_differed = false;
+        while let Some(node) = quorum.next() {
+            let own = transfers.local_days(shard, &wanted).await?;
+            let Ok(theirs) = transfers.remote_digests((shard, quorum.record.epoch), &node, &wanted).await
+            else {
+                continue;
+            };
+            match theirs.days.get(&day).zip(own.get(&day)).filter(|_| !theirs.is_lacking) {
+                Some((theirs, own)) if own.matches(theirs) => quorum.count(&node),
+                Some(_) => has_differed = true,
+                None => {}
+            }
+        }
+        if quorum.missing == 0 {
+            return Ok(());
+        }
+        ensure!(has_differed, "too few replicas answer");
+        self.gather_windows(shard, windows_of_day(day).collect()).await?;
+        bail!("the replicas differ")
+    }
+
+    /// Copies the samples of some whole 2 h windows that this node lacks from a quorum of the shard's replicas.
+    ///
+    /// # Errors
+    /// If too few replicas answer.
+    pub async fn gather(
+        &self,
+        shard: ShardId,
+        (start, end): (TimestampMs, TimestampMs),
+    ) -> anyhow::Result<()> {
+        let windows =
+            (0..(end.0 - start.0) / WINDOW_MS).map(|window| TimestampMs(start.0 + window * WINDOW_MS));
+        self.gather_windows(shard, windows.collect()).await
+    }
+
+    /// Whether this node may have missed writes.
+    pub fn is_behind(&self) -> bool {
+        self.0.neighbours.behind().since_ms().is_some()
+    }
+
+    /// [`Cluster::gather`] for the windows that end before `until`, and that have changed on other replicas since their last repair.
+    ///
+    /// # Errors
+    /// If too few replicas answer.
+    pub async fn gather_missed(&self, shard: ShardId, until: TimestampMs) -> anyhow::Result<()> {
+        let (transfers, mut quorum) = (self.serving()?.mover.transfers(), self.quorum(shard)?);
+        let mut changed = BTreeSet::new();
+        while let Some(node) = quorum.next() {
+            let since = self.0.markers.get(shard, &node);
+            if let Ok(theirs) =
+                transfers.remote_windows((shard, quorum.record.epoch), &node, since.unwrap_or(0)).await
+            {
+                changed.extend(
+                    theirs
+                        .changed
+                        .into_iter()
+                        .filter(|start| since.is_some() && start.0 + WINDOW_MS <= until.0),
+                );
+                quorum.count(&node);
+            }
+        }
+        ensure!(quorum.missing == 0, "too few replicas answer");
+        if changed.is_empty() {
+            Ok(())
+        } else {
+            self.gather_windows(shard, changed.into_iter().collect()).await
+        }
+    }
+
+    async fn gather_windows(&self, shard: ShardId, starts: Vec<TimestampMs>) -> anyhow::Result<()> {
+        let (transfers, mut quorum) = (self.serving()?.mover.transfers(), self.quorum(shard)?);
+        if quorum.missing == 0 {
+            return Ok(());
+        }
+        let mut comparison =
+            Comparison::new(&transfers, (shard, quorum.record.epoch), Windows { starts, ..Windows::all() })
+                .await?;
+        let mut why_not = anyhow::anyhow!("the other replicas are down");
+        while let Some(node) = quorum.next() {
+            match comparison.with(&node).await {
+                Ok(difference) if !difference.is_lacking => quorum.count(&node),
+                Ok(_) => why_not = anyhow::anyhow!("the disk of {node} lost data and is being repaired"),
+                Err(error) => why_not = error,
+            }
+        }
+        if quorum.missing == 0 {
+            Ok(())
+        } else {
+            Err(why_not.context("cannot compare with a quorum of the replicas"))
+        }
+    }
+}

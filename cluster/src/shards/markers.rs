@@ -1,0 +1,74 @@
+//! How far this node has compared each shard with each of its other replicas.
+//!
+//! A marker stands for a moment in the other node's storage, which can list the windows that have changed since. So a node that was away
+//! compares everything that it may have missed, however old the samples, and nothing else. The markers are kept in `repair.json`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use parking_lot::Mutex;
+use saturn_model::ShardId;
+use saturn_ring::NodeId;
+use serde::{Deserialize, Serialize};
+
+use crate::files::replace_file;
+
+/// The marker that stands for a node's present, whatever that is.
+const NOW: u64 = u64::MAX;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct File {
+    /// By node and shard.
+    markers: BTreeMap<String, BTreeMap<u16, u64>>,
+    /// Whether the data directory is from a version without markers. Comparing years of data would hold up its upgrade, so it is left to the
+    /// regular rounds.
+    is_inherited: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Markers {
+    /// `None`: they are not stored.
+    path: Option<PathBuf>,
+    file: Mutex<File>,
+}
+
+impl Markers {
+    /// `was_member`: whether the data directory has been in use before.
+    pub(crate) fn open(path: PathBuf, was_member: bool) -> Self {
+        let file = match std::fs::read(&path) {
+            // Without markers everything is compared, so a damaged file only costs time.
+            Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or_default(),
+            Err(_) => File { is_inherited: was_member, ..File::default() },
+        };
+        let markers = Self { path: Some(path), file: Mutex::new(file) };
+        markers.save();
+        markers
+    }
+
+    /// The marker to ask with. `None`: nothing counts as changed.
+    pub(crate) fn get(&self, shard: ShardId, node: &NodeId) -> Option<u64> {
+        let file = self.file.lock();
+        let known = file.markers.get(node.as_str()).and_then(|shards| shards.get(&shard.0)).copied();
+        Some(known.unwrap_or(if file.is_inherited { NOW } else { 0 })).filter(|marker| *marker != NOW)
+    }
+
+    /// This node has everything that another one had of a shard at a marker. A node of version 0.2.0 has no markers, and sends 0.
+    pub(crate) fn set(&self, shard: ShardId, node: &NodeId, marker: u64) {
+        let marker = if marker == 0 { NOW } else { marker };
+        self.file.lock().markers.entry(node.to_string()).or_default().insert(shard.0, marker);
+    }
+
+    /// All shards were compared with all of their nodes.
+    pub(crate) fn note_complete(&self) {
+        self.file.lock().is_inherited = false;
+    }
+
+    pub(crate) fn save(&self) {
+        let Some(path) = &self.path else { return };
+        let bytes = serde_json::to_vec(&*self.file.lock()).expect("plain data can be written");
+        if let Err(error) = replace_file(path, &bytes) {
+            tracing::debug!(error = format!("{error:#}"), "cannot store how far repair has come");
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The union of two versions of a series, of which either may be downsampled.
+//!
+//! Downsampling leaves gaps: between two stored samples, only the number of the others is known. So a sample of one version that lies in a
+//! gap of the other cannot be told from a duplicate. Wherever the versions overlap in time, the one that counts more samples is taken.
+//! Everything else is taken from both. Merging the same samples again therefore changes nothing.
+
+use std::ops::Range;
+
+use super::{Figure, LeftOut, SeriesColumns};
+
+/// The times of stored samples, and how many samples were left out before each. Missing counts are zero.
+pub type SampleTimes<'a> = (&'a [i64], &'a [u32]);
+
+/// The pieces of the union in the order of time: which version, and which of its samples. With equal counts, the first version is taken.
+pub fn union_pieces(versions: [SampleTimes<'_>; 2]) -> Vec<(usize, Range<usize>)> {
+    let left_out =
+        |version: usize, at: usize| versions[version].1.get(at).map_or(0, |count| u64::from(*count));
+    let next = |version: usize, at: [usize; 2]| versions[version].0.get(at[version]).copied();
+    let (mut pieces, mut at): (Vec<(usize, Range<usize>)>, _) = (Vec::new(), [0, 0]);
+    while let Some(mut until) = next(0, at).into_iter().chain(next(1, at)).min() {
+        let (from, mut counts) = (at, [0, 0]);
+        while let Some(version) = (0..2).find(|version| next(*version, at).is_some_and(|time| time <= until))
+        {
+            // One sample, and all that gaps connect with it.
+            counts[version] += 1;
+            at[version] += 1;
+            while left_out(version, at[version]) > 0 {
+                counts[version] += 1 + left_out(version, at[version]);
+                at[version] += 1;
+            }
+            until = until.max(versions[version].0[at[version] - 1]);
+        }
+        let version = usize::from(counts[1] > counts[0]);
+        match pieces.last_mut() {
+            Some((last, piece)) if *last == version && piece.end == from[version] => piece.end = at[version],
+            _ => pieces.push((version, from[version]..at[version])),
+        }
+    }
+    pieces
+}
+
+/// The samples of a union, each with its time, the count before it, and the figure of that gap.
+struct Chosen {
+    samples: Vec<(i64, u32, f64)>,
+    has_figures: bool,
+}
+
+impl Chosen {
+    fn of(versions: [(&[i64], &LeftOut); 2]) -> Self {
+        let mut samples = Vec::new();
+        for (version, piece) in union_pieces(versions.map(|(times, left_out)| (times, &left_out.counts[..])))
+        {
+            let (times, left_out) = versions[version];
+            for at in piece {
+                // A gap before a version's first sample begins outside of what was read.
+                let count =
+                    left_out.counts.get(at).copied().filter(|_| at > 0 || samples.is_empty()).unwrap_or(0);
+                let figure = if count == 0 {
+                    0.0
+                } else {
+                    left_out.figures.get(at).copied().unwrap_or(Figure::UNKNOWN)
+                };
+                samples.push((times[at], count, figure));
+            }
+        }
+        Self { samples, has_figures: versions.iter().any(|(_, left_out)| !left_out.figures.is_empty()) }
+    }
+
+    /// Removes all other samples from columns that have those of both versions.
+    fn apply<T>(self, times: &mut Vec<i64>, values: &mut Vec<T>, left_out: &mut LeftOut) {
+        let place = |time: &i64| self.samples.binary_search_by_key(time, |(time, ..)| *time).ok();
+        let mut all = times.iter();
+        values.retain(|_| all.next().and_then(place).is_some());
+        times.retain(|time| place(time).is_some());
+        let chosen = || times.iter().filter_map(place).map(|at| self.samples[at]);
+        let first_gap = chosen().find(|(_, count, _)| *count > 0).map(|(time, ..)| time);
+        left_out.counts = chosen().filter(|_| first_gap.is_some()).map(|(_, count, _)| count).collect();
+        left_out.figures =
+            chosen().filter(|_| first_gap.is_some() && self.has_figures).map(|(.., figure)| figure).collect();
+        left_out.resolutions.forget_before(first_gap.unwrap_or(i64::MAX));
+    }
+}
+
+impl SeriesColumns {
+    /// Whether samples were left out.
+    pub fn has_gaps(&self) -> bool {
+        self.left_out.counts.iter().chain(&self.histograms.left_out.counts).any(|count| *count > 0)
+    }
+
+    /// Adds another version of the series by [`union_pieces`]. With equal counts, the other version is taken.
+    pub fn merge_downsampled(&mut self, other: &Self) {
+        let (own, others) = (&self.histograms, &other.histograms);
+        let floats = Chosen::of([(&other.timestamps, &other.left_out), (&self.timestamps, &self.left_out)]);
+        let histograms =
+            Chosen::of([(&others.timestamps, &others.left_out), (&own.timestamps, &own.left_out)]);
+        self.merge(&other.timestamps, &other.values);
+        self.merge_histograms(&others.timestamps, &others.values);
+        self.left_out.resolutions.join(&other.resolutions());
+        self.left_out.unread = self.left_out.unread.join(other.left_out.unread);
+        // Readers note resolutions with the floats, also those of histograms.
+        self.histograms.left_out.resolutions.join(&self.left_out.resolutions);
+        floats.apply(&mut self.timestamps, &mut self.values, &mut self.left_out);
+        let own = &mut self.histograms;
+        histograms.apply(&mut own.timestamps, &mut own.values, &mut own.left_out);
+    }
+
+    /// Removes the samples outside of a time range. With `keeps_gap`, a gap that the start cuts keeps the sample at which it begins.
+    pub fn clip(&mut self, first_ms: i64, last_ms: i64, keeps_gap: bool) {
+        fn clip<T>(column: &mut Vec<T>, kept: &Range<usize>) {
+            column.truncate(kept.end);
+            column.drain(..kept.start.min(column.len()));
+        }
+        let kept = |times: &[i64], left_out: &LeftOut| {
+            let from = times.partition_point(|time| *time < first_ms);
+            let is_cut = keeps_gap && left_out.counts.get(from).is_some_and(|count| *count > 0);
+            from.saturating_sub(usize::from(is_cut))..times.partition_point(|time| *time <= last_ms)
+        };
+        let floats = kept(&self.timestamps, &self.left_out);
+        clip(&mut self.timestamps, &floats);
+        clip(&mut self.values, &floats);
+        clip(&mut self.left_out.counts, &floats);
+        clip(&mut self.left_out.figures, &floats);
+        let own = &mut self.histograms;
+        let histograms = kept(&own.timestamps, &own.left_out);
+        clip(&mut own.timestamps, &histograms);
+        clip(&mut own.values, &histograms);
+        clip(&mut own.left_out.counts, &histograms);
+        clip(&mut own.left_out.figures, &histograms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Labels;
+
+    fn series(samples: &[(i64, u32)]) -> SeriesColumns {
+        let (times, counts): (Vec<i64>, _) = samples.iter().copied().unzip();
+        let values = vec![1.0; times.len()];
+        let left_out = LeftOut { counts, ..LeftOut::default() };
+        SeriesColumns { left_out, ..SeriesColumns::floats(Labels::empty(), times, values) }
+    }
+
+    fn union(one: &[(i64, u32)], other: &[(i64, u32)]) -> Vec<(i64, u32)> {
+        let mut union = series(one);
+        union.merge_downsampled(&series(other));
+        let counts = union.left_out.counts.iter().copied().chain(std::iter::repeat(0));
+        union.timestamps.iter().copied().zip(counts).collect()
+    }
+
+    #[test]
+    fn the_version_with_more_samples_wins_where_two_overlap() {
+        let downsampled = [(10, 0), (40, 2), (50, 0)];
+        assert_eq!(union(&downsampled, &downsampled), downsampled);
+        assert_eq!(union(&downsampled, &[(20, 0), (50, 0)]), downsampled, "duplicates");
+        assert_eq!(union(&downsampled, &[(5, 0), (45, 0)]), [(5, 0), (10, 0), (40, 2), (45, 0), (50, 0)]);
+        let raw = [10, 20, 30, 40].map(|time| (time, 0));
+        assert_eq!(union(&downsampled, &raw), [10, 20, 30, 40, 50].map(|time| (time, 0)));
+        assert_eq!(union(&[(10, 0), (30, 1)], &downsampled), downsampled, "an incomplete replica");
+        assert_eq!(union(&downsampled, &[(10, 0), (30, 1)]), downsampled);
+    }
+}

@@ -1,0 +1,189 @@
+//! The union of a shard's samples on this node and in objects of the archive, series by series.
+//!
+//! A series that this node lacks is never taken for deleted: only the deletions that come with an object remove anything from it.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use saturn_model::{Fingerprint, Labels, Selection, SeriesColumns, TenantId};
+
+use super::{ArchivedRow, ArchivedSeries, damaged};
+use crate::engine::archive::StoredObject;
+use crate::error::StorageError;
+use crate::exchange::digest::series_hash;
+use crate::exchange::snapshot::{Export, ExportChunk, ExportedSeries, OpenWindow};
+use crate::segments::kept::Kind;
+use crate::segments::keys::SeriesKey;
+use crate::segments::tiers::{Combined, Downsampled};
+
+/// A series of the union.
+pub(super) struct UnionSeries {
+    pub(super) key: SeriesKey,
+    pub(super) tenant: TenantId,
+    /// Its labels and raw samples.
+    pub(super) raw: SeriesColumns,
+    /// The whole day, if some of its raw samples exist nowhere any more.
+    pub(super) downsampled: Option<Downsampled>,
+    /// Whether an object or this node has its tier of five minutes.
+    pub(super) has_five_minutes: bool,
+    /// Whether this node has something that the objects lack.
+    pub(super) is_extended: bool,
+    /// Raw samples of the objects that their deletions remove.
+    pub(super) deleted: u64,
+}
+
+pub(super) fn key_of(tenant: &TenantId, labels: &Labels) -> SeriesKey {
+    SeriesKey::new(labels.metric_name(), Fingerprint::of(tenant, labels.as_encoded()))
+}
+
+/// Whether a series is among those of a selection, at any time.
+pub(super) fn is_selected(selection: &Selection, tenant: &TenantId, labels: &Labels) -> bool {
+    selection.tenant == *tenant
+        && selection.matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or("")))
+}
+
+/// A cursor over an object.
+struct Source<'o> {
+    raw: ArchivedSeries<'o>,
+    downsampled: BTreeMap<SeriesKey, ExportedSeries>,
+    deletions: &'o [Selection],
+    next_raw: Option<SeriesKey>,
+}
+
+impl<'o> Source<'o> {
+    fn new(object: &'o StoredObject, with_downsampled: bool) -> Result<Self, StorageError> {
+        let rows = |kind| {
+            object.rows.iter().filter(move |(key, _)| ArchivedRow::of(key) == Some(kind)).map(|(_, row)| row)
+        };
+        let names: Vec<Vec<u8>> = rows(ArchivedRow::Names).cloned().collect();
+        let raw = ArchivedSeries::new(object.start, &names, rows(ArchivedRow::Page).cloned().map(Ok))?;
+        let mut downsampled = BTreeMap::new();
+        for row in rows(ArchivedRow::Kept).filter(|_| with_downsampled) {
+            let series = ExportChunk::from_bytes(row)?.series.into_iter();
+            downsampled.extend(series.map(|series| (key_of(&series.tenant, &series.columns.labels), series)));
+        }
+        let next_raw = raw.names().first().map(|name| key_of(&name.tenant, &name.labels));
+        Ok(Self { raw, downsampled, deletions: &object.deletions, next_raw })
+    }
+
+    fn next_key(&self) -> Option<SeriesKey> {
+        self.next_raw.into_iter().chain(self.downsampled.keys().next().copied()).min()
+    }
+
+    /// Takes a series, if it is the next one.
+    fn take(&mut self, key: SeriesKey) -> Result<Option<ExportedSeries>, StorageError> {
+        let mut series = self.downsampled.remove(&key);
+        if self.next_raw == Some(key) {
+            let mut columns = SeriesColumns::default();
+            let at = self.raw.read(&mut columns)?.ok_or_else(|| damaged("a series"))?;
+            let names = self.raw.names();
+            self.next_raw = names.get(at + 1).map(|name| key_of(&name.tenant, &name.labels));
+            if self.next_raw.is_some_and(|next| next <= key) {
+                return Err(damaged("its series in their order"));
+            }
+            columns.labels = names[at].labels.clone();
+            let kept = series.map(|series| series.kept).unwrap_or_default();
+            series = Some(ExportedSeries { tenant: names[at].tenant.clone(), columns, kept });
+        }
+        Ok(series)
+    }
+}
+
+/// A cursor over the union.
+pub(super) struct Union<'s, 'a, 'o> {
+    export: Export<'s, 'a>,
+    open: OpenWindow<'a>,
+    next_local: Option<(SeriesKey, ExportedSeries)>,
+    sources: Vec<Source<'o>>,
+    range: RangeInclusive<i64>,
+}
+
+impl<'s, 'a, 'o> Union<'s, 'a, 'o> {
+    /// `with_downsampled`: whether `range` is a day, whose downsampled data is wanted.
+    pub(super) fn new(
+        export: Export<'s, 'a>,
+        mut open: OpenWindow<'a>,
+        (range, with_downsampled): (RangeInclusive<i64>, bool),
+        objects: &'o [StoredObject],
+    ) -> Result<Self, StorageError> {
+        let sources =
+            objects.iter().map(|object| Source::new(object, with_downsampled)).collect::<Result<_, _>>()?;
+        let next_local = export.read(&mut open)?;
+        Ok(Self { export, open, next_local, sources, range })
+    }
+
+    /// The next series. It may have nothing left.
+    pub(super) fn next(&mut self) -> Result<Option<UnionSeries>, StorageError> {
+        let local_key = self.next_local.as_ref().map(|(key, _)| *key);
+        let Some(key) = self.sources.iter().filter_map(Source::next_key).chain(local_key).min() else {
+            return Ok(None);
+        };
+        let (mut raw, mut downsampled, mut deleted) = (SeriesColumns::default(), Downsampled::default(), 0);
+        let decode = |series: &ExportedSeries| {
+            Downsampled::from_chunks(&series.kept).ok_or_else(|| damaged("downsampled data"))
+        };
+        let mut tenant = None;
+        for source in &mut self.sources {
+            let Some(mut series) = source.take(key)? else { continue };
+            let mut kept = decode(&series)?;
+            series.columns.retain(|time| self.range.contains(&time));
+            let before = series.columns.len();
+            for deletion in source.deletions {
+                if is_selected(deletion, &series.tenant, &series.columns.labels) {
+                    series.columns.retain(|time| !(deletion.start.0..=deletion.end.0).contains(&time));
+                    kept.delete(deletion.start.0, deletion.end.0);
+                }
+            }
+            deleted += (before - series.columns.len()) as u64;
+            downsampled.add(kept);
+            add_raw(&mut raw, series.columns);
+            tenant = Some(series.tenant);
+        }
+        let mut has_five_minutes = downsampled.has(Kind::FiveMinutes);
+        let mut archived = combine(downsampled, &mut raw)?;
+        let archived_hash = series_hash(key.fingerprint(), &raw);
+        let mut is_extended = false;
+        if let Some((_, local)) = self.next_local.take_if(|(own, _)| *own == key) {
+            self.next_local = self.export.read(&mut self.open)?;
+            let count_before = archived.as_ref().map_or(raw.len() as u64, Downsampled::count);
+            let mut downsampled = archived.unwrap_or_default();
+            downsampled.add(decode(&local)?);
+            has_five_minutes |= downsampled.has(Kind::FiveMinutes);
+            add_raw(&mut raw, local.columns);
+            archived = combine(downsampled, &mut raw)?;
+            is_extended = archived.as_ref().map_or(raw.len() as u64, Downsampled::count) > count_before
+                || series_hash(key.fingerprint(), &raw) != archived_hash;
+            tenant = Some(local.tenant);
+        }
+        let tenant = tenant.expect("the series is in an object or on this node");
+        Ok(Some(UnionSeries {
+            key,
+            tenant,
+            raw,
+            downsampled: archived,
+            has_five_minutes,
+            is_extended,
+            deleted,
+        }))
+    }
+}
+
+fn add_raw(raw: &mut SeriesColumns, other: SeriesColumns) {
+    raw.merge(&other.timestamps, &other.values);
+    raw.merge_histograms(&other.histograms.timestamps, &other.histograms.values);
+    raw.labels = other.labels;
+}
+
+/// Returns the downsampled data with the raw samples in it, or completes the raw samples if nothing else is left out.
+fn combine(downsampled: Downsampled, raw: &mut SeriesColumns) -> Result<Option<Downsampled>, StorageError> {
+    if downsampled.count() == 0 {
+        return Ok(None);
+    }
+    Ok(match downsampled.with_raw(raw).ok_or_else(|| damaged("downsampled data"))? {
+        Combined::Raw(all) => {
+            *raw = all;
+            None
+        }
+        Combined::Downsampled(downsampled) => Some(downsampled),
+    })
+}

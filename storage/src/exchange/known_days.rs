@@ -1,0 +1,42 @@
+//! Cached digests of days, and the results of comparing days with the archive and with the replicas.
+
+use std::collections::HashMap;
+
+use parking_lot::Mutex;
+use saturn_model::ShardId;
+
+use crate::segments::keys::Scope;
+
+/// A digest of one day of a shard. Part of the protocol between replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DayDigest {
+    /// Of the counts and times of all series.
+    pub counts: u64,
+    /// Of which series are downsampled.
+    pub downsampled: u64,
+    /// Of the samples of all other series.
+    pub raw: u64,
+}
+
+impl DayDigest {
+    /// Whether two replicas have the same samples, as far as they can tell.
+    pub fn matches(&self, other: &Self) -> bool {
+        self.counts == other.counts && (self.downsampled != other.downsampled || self.raw == other.raw)
+    }
+}
+
+/// The last digest of each day, with the version of its data.
+#[derive(Debug, Default)]
+pub(crate) struct DayDigests(pub(super) Mutex<HashMap<(ShardId, Scope), (u64, DayDigest)>>);
+
+/// The version of the segments, and the revision of the archive.
+type Versions = (u64, u64);
+
+/// The results of the checks since the engine was opened.
+#[derive(Debug, Default)]
+pub(crate) struct Verified {
+    /// Whether the archive had all samples.
+    pub(super) archived: Mutex<HashMap<(ShardId, Scope), (Versions, bool)>>,
+    /// The version of the segments on which the replicas agreed.
+    pub(super) agreed: Mutex<HashMap<(ShardId, Scope), u64>>,
+}

@@ -1,0 +1,105 @@
+//! The two checks before raw samples are dropped: a quorum of replicas has the same day, and the archive has every sample.
+//!
+//! Both read much, so they run without any lock. A result is remembered with the version of the segments that it is about.
+
+use std::sync::Arc;
+
+use saturn_model::{ShardId, TimestampMs};
+
+use crate::engine::store::Store;
+use crate::error::StorageError;
+use crate::exchange::snapshot::snapshot;
+use crate::head::shard::Shard;
+use crate::segments::days;
+use crate::segments::keys::{Scope, Segment};
+
+/// Whether the archive is known to have the raw samples of a scope, or does not want them.
+pub(crate) fn is_archived(store: &Store, shard: ShardId, scope: Scope, segments: &[Arc<Segment>]) -> bool {
+    let Some(archive) = store.archive.get().filter(|_| is_wanted(store, scope)) else { return true };
+    let versions = (days::version(segments, scope.range()), archive.revision(shard, scope.range()));
+    store.verified.archived.lock().get(&(shard, scope)) == Some(&(versions, true))
+}
+
+/// Whether the archive's own retention covers a scope.
+fn is_wanted(store: &Store, scope: Scope) -> bool {
+    let age_ms = store.options.clock.now_ms().saturating_sub(scope.end());
+    let kept = store.archive.get().and_then(|archive| archive.kept());
+    kept.is_none_or(|kept| i128::from(age_ms) < i128::try_from(kept.as_millis()).unwrap_or(i128::MAX))
+}
+
+/// Reads the archive's objects of a scope back, unless nothing has changed since the last time. Whether they have all samples. Blocks.
+pub(crate) fn check_archive(store: &Store, shard: &Shard, scope: Scope) -> Result<bool, StorageError> {
+    let Some(archive) = store.archive.get().filter(|_| is_wanted(store, scope)) else { return Ok(true) };
+    let revision = archive.revision(shard.id, scope.range());
+    let versions = (days::version(&shard.segments_and_tombstones().0, scope.range()), revision);
+    let known = store.verified.archived.lock().get(&(shard.id, scope)).copied();
+    if let Some((_, is_complete)) = known.filter(|(checked, _)| *checked == versions) {
+        return Ok(is_complete);
+    }
+    let snapshot = snapshot(store, shard.id);
+    // A sample that was deleted and written again only seems to be in the archive.
+    if lacks_deletions(store, shard) {
+        return Ok(false);
+    }
+    let objects = match archive.objects(shard.id, scope.range()) {
+        Ok(objects) => objects,
+        Err(error) => {
+            store.metrics.archive_failures.inc();
+            tracing::warn!(
+                error,
+                shard = shard.id.0,
+                start_ms = scope.window.start(),
+                "cannot read the archive; keeping the raw samples"
+            );
+            return Ok(false);
+        }
+    };
+    let is_complete =
+        match snapshot.adds_to((TimestampMs(scope.window.start()), TimestampMs(scope.end())), &objects) {
+            Err(error @ (StorageError::Corrupt { .. } | StorageError::Invalid { .. })) => {
+                store.metrics.corrupt_reads.inc();
+                let error = &error as &dyn std::error::Error;
+                tracing::error!(
+                    error,
+                    shard = shard.id.0,
+                    start_ms = scope.window.start(),
+                    "cannot compare damaged samples with the archive"
+                );
+                false
+            }
+            adds => !adds?,
+        };
+    let versions = (days::version(&snapshot.segments, scope.range()), revision);
+    // Samples in memory are not part of the version, so the next round must look again.
+    if is_complete || !shard.head.lock().touches(&scope.range()) {
+        store.verified.archived.lock().insert((shard.id, scope), (versions, is_complete));
+    } else {
+        store.flush_signal.request();
+    }
+    Ok(is_complete)
+}
+
+/// Whether this node has applied deletions that reads of the archive do not take into account yet.
+pub(crate) fn lacks_deletions(store: &Store, shard: &Shard) -> bool {
+    store.archive.get().is_some_and(|archive| archive.deleted_through(shard.id) < shard.deleted_through())
+}
+
+/// Whether the replicas are known to agree on a day.
+pub(crate) fn is_agreed(store: &Store, shard: ShardId, day: Scope, segments: &[Arc<Segment>]) -> bool {
+    store.replicas.get().is_none()
+        || store.verified.agreed.lock().get(&(shard, day)) == Some(&days::version(segments, day.range()))
+}
+
+/// Asks the replicas about a day, unless they have agreed on it as it is. Blocks.
+pub(crate) fn check_replicas(store: &Store, shard: &Shard, day: Scope) -> bool {
+    let (segments, _) = shard.segments_and_tombstones();
+    let Some(replicas) = store.replicas.get().filter(|_| !is_agreed(store, shard.id, day, &segments)) else {
+        return true;
+    };
+    let agree =
+        replicas.agree(shard.id, TimestampMs(day.window.start()), &|| store.maintenance_stop.is_stopping());
+    if agree {
+        store.verified.agreed.lock().insert((shard.id, day), days::version(&segments, day.range()));
+    }
+    agree
+}

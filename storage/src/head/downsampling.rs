@@ -1,0 +1,30 @@
+//! How far a shard is downsampled, so that an append knows whether it must be screened (`late.rs`).
+
+use std::sync::Arc;
+
+use saturn_model::ShardBatch;
+
+use crate::segments::keys::Segment;
+
+/// How far a shard is downsampled. It changes with every downsampled segment, so an append can tell that its screening is out of date.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Downsampling {
+    /// The end of the latest downsampled day.
+    until: Option<i64>,
+    changes: u64,
+}
+
+impl Downsampling {
+    /// A day that ends at this time is being downsampled.
+    pub(crate) fn extend(&mut self, until: i64) {
+        *self = Self { until: self.until.max(Some(until)), changes: self.changes + 1 };
+    }
+
+    pub(crate) fn note(&mut self, segments: &[Arc<Segment>]) {
+        segments.iter().filter(|segment| segment.is_thinned).for_each(|day| self.extend(day.end()));
+    }
+
+    pub(crate) fn concerns(&self, batch: &ShardBatch) -> bool {
+        self.until.is_some_and(|until| batch.earliest_ms().is_some_and(|earliest| earliest < until))
+    }
+}

@@ -1,0 +1,103 @@
+//! Plans an append: which series and samples of a batch are new, and which are refused.
+
+use std::collections::HashMap;
+
+use saturn_model::{Fingerprint, ShardBatch};
+
+use super::Head;
+use crate::error::StorageError;
+use crate::exchange::hash::{SeriesHash, histogram_bits};
+use crate::head::lately::Sums;
+use crate::head::room::{Room, Unstored};
+use crate::wal::Plan;
+
+impl Head {
+    /// Decides which parts of the batch to store, and sums up the hashes of their samples. Changes nothing.
+    pub(super) fn plan<'a>(
+        &self,
+        batch: &'a ShardBatch,
+        tenant: Option<u32>,
+        room: &mut Room<'_, 'a>,
+    ) -> Result<(Plan<'a>, Unstored, Sums), StorageError> {
+        let first_new = self.next_ordinal;
+        let mut unstored = Unstored::default();
+        let mut sums = Sums::default();
+        let mut plan = Plan {
+            shard: batch.shard,
+            tenant: &batch.tenant,
+            first_new,
+            new_series: Vec::new(),
+            series: Vec::with_capacity(batch.series_count()),
+            timestamps: &batch.timestamps,
+            values: &batch.values,
+            histograms: Vec::with_capacity(batch.histograms.series.len()),
+            histogram_columns: &batch.histograms,
+            exemplars: Vec::new(),
+            metadata: Vec::new(),
+        };
+        let mut histograms = batch.histograms.series.iter().peekable();
+        let mut histograms_at = 0;
+        let mut new_ordinals: HashMap<Fingerprint, u32> = HashMap::new();
+        let mut labels = batch.labels.iter().peekable();
+        let (mut at, mut next) = (0, 0);
+        for (index, (fingerprint, count)) in
+            (0_u32..).zip(batch.fingerprints.iter().zip(&batch.sample_counts))
+        {
+            let range = at..at + *count as usize;
+            at = range.end;
+            let own_histograms =
+                histograms.next_if(|(i, _)| *i == index).map_or(0, |(_, count)| *count as usize);
+            let histogram_range = histograms_at..histograms_at + own_histograms;
+            histograms_at = histogram_range.end;
+            let own_labels = labels.next_if(|(i, _)| *i == index).map(|(_, labels)| labels);
+            let ordinal = match self.known.get_next(fingerprint.0, &mut next) {
+                Some(known) if Some(known.tenant) == tenant => known.ordinal,
+                Some(_) => {
+                    let reason = format!("series {fingerprint} does not belong to tenant {}", batch.tenant);
+                    return Err(StorageError::Invalid { reason });
+                }
+                None => match (new_ordinals.get(fingerprint), own_labels) {
+                    (Some(ordinal), _) => *ordinal,
+                    (None, Some(labels)) => {
+                        if let Err(limit) = room.take(labels) {
+                            unstored.refused.push((index, limit));
+                            continue;
+                        }
+                        let offset =
+                            u32::try_from(plan.new_series.len()).map_err(|_| too_many_series(batch))?;
+                        let ordinal = first_new.checked_add(offset).ok_or_else(|| too_many_series(batch))?;
+                        plan.new_series.push((*fingerprint, labels));
+                        new_ordinals.insert(*fingerprint, ordinal);
+                        ordinal
+                    }
+                    (None, None) => {
+                        unstored.unknown.push(index);
+                        continue;
+                    }
+                },
+            };
+            let series = SeriesHash::of(*fingerprint);
+            if !range.is_empty() {
+                for at in range.clone() {
+                    let (timestamp, value) = (batch.timestamps[at], batch.values[at]);
+                    sums.add(timestamp, series.sample(timestamp, value.to_bits()));
+                }
+                plan.series.push((ordinal, range));
+            }
+            if !histogram_range.is_empty() {
+                for at in histogram_range.clone() {
+                    let (timestamp, value) = (batch.histograms.timestamps[at], &batch.histograms.values[at]);
+                    sums.add(timestamp, series.sample(timestamp, histogram_bits(value)));
+                }
+                plan.histograms.push((ordinal, histogram_range));
+            }
+        }
+        Ok((plan, unstored, sums))
+    }
+}
+
+fn too_many_series(batch: &ShardBatch) -> StorageError {
+    StorageError::Invalid {
+        reason: format!("shard {} cannot take new series: all its series numbers are in use", batch.shard),
+    }
+}

@@ -1,0 +1,96 @@
+//! The state of each day of a shard on this node. It follows from the live segments, so it needs no record of its own.
+//!
+//! Whether a day is in the archive is not part of it: the shard's Raft group knows that. Neither is the reason why a day was downsampled,
+//! because nothing depends on it.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use roaring::RoaringBitmap;
+use saturn_model::TimestampMs;
+
+use crate::exchange::hash::mix;
+use crate::exchange::snapshot::windows_on_disk;
+use crate::segments::keys::{KeptSegment, Scope, Segment, SegmentKey, Span, Window};
+
+/// What a node has on disk of one day of a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DayState {
+    /// Its first millisecond.
+    pub start: TimestampMs,
+    /// The 2 h windows that may have raw samples, each with a number that changes whenever its samples may have.
+    pub raw_windows: BTreeMap<TimestampMs, u64>,
+    /// Whether one compaction has made all of its raw segments, and their downsampled data. Only then can raw samples be dropped.
+    pub is_compacted: bool,
+    /// Whether some series have only downsampled data.
+    pub is_downsampled: bool,
+    /// A number that changes whenever the day's samples may have.
+    pub version: u64,
+}
+
+/// The segments of each day. `segments` are in the order of their keys.
+pub(crate) fn by_day(segments: &[Arc<Segment>]) -> impl Iterator<Item = (Scope, &[Arc<Segment>])> {
+    let days = segments.chunk_by(|a, b| Scope::of(Span::Day, a) == Scope::of(Span::Day, b));
+    days.map(|day| (Scope::of(Span::Day, &day[0]), day))
+}
+
+pub(crate) fn states(segments: &[Arc<Segment>], kept: &[KeptSegment]) -> Vec<DayState> {
+    let state = |(scope, day): (Scope, &[Arc<Segment>])| {
+        let raw: Vec<Arc<Segment>> = day.iter().filter(|segment| !segment.is_thinned).cloned().collect();
+        let windows = windows_on_disk(&raw).into_iter();
+        DayState {
+            start: TimestampMs(scope.window.start()),
+            raw_windows: windows
+                .map(|window| (TimestampMs(window.start()), version(&raw, window.start()..window.end())))
+                .collect(),
+            is_compacted: is_compacted(day, kept),
+            is_downsampled: raw.len() < day.len(),
+            version: version(day, scope.range()),
+        }
+    };
+    by_day(segments).map(state).collect()
+}
+
+/// A number that changes with the segments of a time range. Deletions do not change it until they are compacted.
+pub(crate) fn version(segments: &[Arc<Segment>], range: Range<i64>) -> u64 {
+    let touched = segments.iter().filter(|segment| segment.touches(range.start, range.end - 1));
+    touched.fold(0, |version, segment| mix(mix(version ^ segment.key.segment) ^ segment.samples))
+}
+
+/// See [`DayState::is_compacted`].
+pub(crate) fn is_compacted(day: &[Arc<Segment>], kept: &[KeptSegment]) -> bool {
+    day.iter().all(|segment| segment.span == Span::Day) && !has_unsettled_days(day, kept)
+}
+
+/// Whether an import left a segment of the whole day that lacks downsampled data, or whose series are also in a downsampled one.
+pub(crate) fn has_unsettled_days(day: &[Arc<Segment>], kept: &[KeptSegment]) -> bool {
+    let downsampled = || day.iter().filter(|segment| segment.is_thinned);
+    day.iter().filter(|segment| segment.span == Span::Day && !segment.is_thinned).any(|raw| {
+        !KeptSegment::are_there(kept, raw)
+            || downsampled().any(|other| !other.ordinals.is_disjoint(&raw.ordinals))
+    })
+}
+
+/// Whether raw samples have come for a downsampled day since its last compaction.
+pub(crate) fn has_late_samples(day: &[Arc<Segment>], kept: &[KeptSegment]) -> bool {
+    day.iter().any(|segment| segment.is_thinned) && !is_compacted(day, kept)
+}
+
+/// Takes series out of downsampled segments. Returns the segments that change, and what is left of them.
+pub(crate) fn without_series(
+    downsampled: &[Arc<Segment>],
+    gone: &RoaringBitmap,
+) -> (Vec<SegmentKey>, Vec<Arc<Segment>>) {
+    let changed = || downsampled.iter().filter(|day| !day.ordinals.is_disjoint(gone));
+    let left = changed().map(|day| Segment { ordinals: &day.ordinals - gone, ..Segment::clone(day) });
+    (
+        changed().map(|day| day.key).collect(),
+        left.filter(|day| !day.ordinals.is_empty()).map(Arc::new).collect(),
+    )
+}
+
+/// The segments of a day of which only downsampled data is left.
+pub(crate) fn downsampled_of(segments: &[Arc<Segment>], day: Window) -> Vec<Arc<Segment>> {
+    segments.iter().filter(|segment| segment.is_thinned && segment.key.window == day).cloned().collect()
+}
