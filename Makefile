@@ -121,6 +121,15 @@ excess: build test-deps ## what becomes of ten times the load, and of other tena
 archive-faults: build ## an archive that is slow, then gone, and a cluster that comes back from it, into docs/reliability.md
 	$(FAULTS) archive docs/reliability.md
 
+.PHONY: archive-s3
+archive-s3: test-deps test-binaries ## the archive tests against SeaweedFS instead of a mock; needs `weed` in the PATH
+	SATURN_TEST_SEAWEEDFS=1 cargo nextest run --locked --workspace -E 'binary_id(saturn-chaos-tests::it) and test(/^archive::/)'
+
+SEQUENCES ?= 2000
+.PHONY: lifecycle
+lifecycle: test-binaries ## 2,000 random life cycles of old samples, compared with a model (SEQUENCES=n, SATURN_SEED=n)
+	SATURN_SEQUENCES=$(SEQUENCES) cargo nextest run --locked --workspace --profile long -E 'binary(lifecycle)'
+
 .PHONY: churn
 churn: build ## 90 minutes of series that come and go; memory must be flat over the last hour
 	$(BENCH) churn $(BENCH_FLAGS)

@@ -1,0 +1,334 @@
+//! One shard on three replicas. Engines and archive are real; the Raft group is a map, and repair calls the engines directly.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use saturn_archive::restore::{self, Catalogue};
+use saturn_archive::{
+    ArchiveView, Bucket, Cipher, Deletions, LeaderState, Pending, Reader, Round, ShardGroup, Span, StateRow,
+};
+use saturn_model::{Selection, ShardId, TimestampMs, WINDOW_MS};
+use saturn_ring::{ArchiveDeletion, ArchiveIndex, ClusterId};
+use saturn_storage::{
+    AgreedDeletions, Engine, EngineOptions, ExportChunk, ExportScope, KeyValue, PerTenant, Replicas,
+    Retention, StorageClock,
+};
+use tokio::runtime::Runtime;
+
+use crate::reference::DAY;
+
+pub(crate) const SHARD: ShardId = ShardId(0);
+pub(crate) const REPLICAS: usize = 3;
+/// Longer than any sequence, but shorter than a jump of the clock.
+const ARCHIVE_RETENTION: Duration = Duration::from_secs(200 * 86_400);
+
+/// The engines that are up.
+type Engines = Arc<Mutex<[Option<Engine>; REPLICAS]>>;
+
+/// Copies what one replica lacks from another, as repair does.
+pub(crate) fn repair(to: &Engine, from: &Engine) -> Result<()> {
+    let (mut windows, snapshot) = (Vec::new(), from.snapshot(SHARD));
+    let is_downsampled = |day| {
+        [to, from]
+            .iter()
+            .flat_map(|engine| engine.days(SHARD))
+            .any(|own| own.start == day && own.is_downsampled)
+    };
+    for window in snapshot.windows() {
+        let day = TimestampMs(window.0 / DAY * DAY);
+        let is_same = if is_downsampled(day) {
+            to.day_digest(SHARD, day)?.matches(&from.day_digest(SHARD, day)?)
+        } else {
+            to.digest(SHARD, window)? == from.digest(SHARD, window)?
+        };
+        windows.extend((!is_same).then_some(window));
+    }
+    let mut chunks = Vec::new();
+    for window in windows {
+        for chunk in snapshot.export(ExportScope::Window(window), None, 1 << 16)? {
+            chunks.push(ExportChunk::from_bytes(&chunk?.to_bytes())?);
+        }
+    }
+    to.importer(SHARD, from.deleted_through(SHARD))?.ingest(&chunks)?;
+    Ok(())
+}
+
+#[derive(Debug)]
+struct Peers {
+    own: usize,
+    engines: Engines,
+}
+
+impl Peers {
+    fn own_and_others(&self) -> Option<(Engine, Vec<Engine>)> {
+        let mut engines = self.engines.lock().clone();
+        Some((engines[self.own].take()?, engines.into_iter().flatten().collect()))
+    }
+}
+
+impl Replicas for Peers {
+    fn agree(&self, shard: ShardId, day: TimestampMs, _: &dyn Fn() -> bool) -> bool {
+        let Some((own, others)) = self.own_and_others() else { return false };
+        let digest = |engine: &Engine| engine.day_digest(shard, day).expect("digested");
+        others.iter().any(|other| digest(other).matches(&digest(&own)))
+    }
+}
+
+/// The state of the shard's Raft group.
+#[derive(Debug, Default)]
+struct State {
+    rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    deleted_through: u64,
+}
+
+struct Group<'a> {
+    state: &'a Mutex<State>,
+    peers: Peers,
+}
+
+impl ShardGroup for Group<'_> {
+    fn rows(&self, prefix: &str) -> Result<Vec<KeyValue>> {
+        let rows = self.state.lock().rows.clone();
+        Ok(rows.into_iter().filter(|(key, _)| key.starts_with(prefix.as_bytes())).collect())
+    }
+
+    fn deletions(&self) -> Result<Deletions> {
+        Ok(Deletions { through: self.state.lock().deleted_through, unsettled: Vec::new() })
+    }
+
+    async fn write_rows(&self, rows: Vec<StateRow>) -> Result<()> {
+        let mut state = self.state.lock();
+        for StateRow { key, value } in rows {
+            match value {
+                Some(value) => state.rows.insert(key, value),
+                None => state.rows.remove(&key),
+            };
+        }
+        Ok(())
+    }
+
+    async fn gather(&self, span: Span) -> Result<()> {
+        ensure!(
+            span.start.0 % WINDOW_MS == 0
+                && self.peers.own_and_others().is_some_and(|(_, others)| !others.is_empty()),
+            "no quorum"
+        );
+        Ok(())
+    }
+}
+
+pub(crate) struct Cluster {
+    folder: PathBuf,
+    engines: Engines,
+    pub(crate) views: Vec<Arc<ArchiveView>>,
+    state: Mutex<State>,
+    /// The leader, its term, and what it remembers.
+    leader: (usize, u64, LeaderState),
+    id: ClusterId,
+    pub(crate) now_ms: Arc<AtomicI64>,
+    pub(crate) has_archive: bool,
+    retention: Retention,
+    pub(crate) runtime: Runtime,
+}
+
+impl Cluster {
+    pub(crate) fn new(folder: &Path, now_ms: i64, has_archive: bool) -> Result<Self> {
+        let mut cluster = Self {
+            folder: folder.to_owned(),
+            engines: Engines::default(),
+            views: Vec::new(),
+            state: Mutex::default(),
+            leader: (0, 1, LeaderState::default()),
+            id: ClusterId(uuid::Uuid::new_v4()),
+            now_ms: Arc::new(AtomicI64::new(now_ms)),
+            has_archive,
+            retention: Retention::default(),
+            runtime: tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?,
+        };
+        cluster.views = (0..REPLICAS).map(|replica| cluster.new_view(replica)).collect::<Result<_>>()?;
+        (0..REPLICAS).try_for_each(|replica| cluster.start(replica))?;
+        Ok(cluster)
+    }
+
+    pub(crate) fn bucket(&self) -> PathBuf {
+        self.folder.join("bucket")
+    }
+
+    fn new_view(&self, replica: usize) -> Result<Arc<ArchiveView>> {
+        let bucket = Bucket::open(&self.bucket().to_string_lossy(), Cipher::new(&[]))?;
+        let reader = Reader::open(bucket, self.folder.join(format!("cache-{replica}")), 0)?;
+        Ok(Arc::new(ArchiveView::new(reader, self.runtime.handle().clone(), Some(ARCHIVE_RETENTION))))
+    }
+
+    pub(crate) fn engine(&self, replica: usize) -> Option<Engine> {
+        self.engines.lock()[replica].clone()
+    }
+
+    pub(crate) fn up(&self) -> Vec<(usize, Engine)> {
+        (0..REPLICAS).filter_map(|replica| Some((replica, self.engine(replica)?))).collect()
+    }
+
+    fn group(&self, own: usize) -> Group<'_> {
+        Group { state: &self.state, peers: Peers { own, engines: Arc::clone(&self.engines) } }
+    }
+
+    /// Stops a replica without a flush. If it led, another one takes over.
+    pub(crate) fn stop(&mut self, replica: usize) {
+        let engine = self.engines.lock()[replica].take();
+        drop(engine);
+        if self.leader.0 == replica {
+            self.leader = ((replica + 1) % REPLICAS, self.leader.1 + 1, LeaderState::default());
+        }
+    }
+
+    pub(crate) fn wipe(&mut self, replica: usize) -> Result<()> {
+        self.stop(replica);
+        std::fs::remove_dir_all(self.folder.join(format!("node-{replica}")))?;
+        self.start(replica)?;
+        let through = self.state.lock().deleted_through;
+        self.engine(replica).context("started")?.delete_agreed(vec![AgreedDeletions {
+            shard: SHARD,
+            through,
+            selections: Vec::new(),
+        }])?;
+        Ok(())
+    }
+
+    pub(crate) fn start(&mut self, replica: usize) -> Result<()> {
+        let now_ms = Arc::clone(&self.now_ms);
+        let options = EngineOptions {
+            retention: self.retention.clone(),
+            clock: StorageClock::new(move || now_ms.load(Ordering::Relaxed)),
+            maintenance_interval: Duration::from_secs(86_400),
+            scrub_interval: None,
+            reserve_bytes: 0,
+            wal_segment_bytes: 1 << 18,
+            ..EngineOptions::new(self.folder.join(format!("node-{replica}")))
+        };
+        let engine = Engine::open(options, &mut Registry::default())?;
+        engine.use_replicas(Arc::new(Peers { own: replica, engines: Arc::clone(&self.engines) }));
+        if self.has_archive {
+            engine.use_archive(Arc::clone(&self.views[replica]) as _);
+        }
+        self.engines.lock()[replica] = Some(engine);
+        self.refresh()
+    }
+
+    /// Lets every node see the group's rows.
+    pub(crate) fn refresh(&self) -> Result<()> {
+        for (replica, engine) in self.up() {
+            let group = self.group(replica);
+            self.views[replica].refresh(SHARD, &group.deletions()?, |prefix| group.rows(prefix))?;
+            self.views[replica].resume();
+            engine.look_at_retention();
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_retention(&mut self, retention: Retention) {
+        self.up().iter().for_each(|(_, engine)| {
+            engine.set_tenants(retention.clone(), PerTenant::default(), PerTenant::default())
+        });
+        self.retention = retention;
+    }
+
+    pub(crate) fn evict(&self, before: i64) {
+        self.views.iter().for_each(|view| view.release(SHARD, TimestampMs(before)));
+    }
+
+    /// Deletes on all replicas, which must be up.
+    pub(crate) fn delete(&self, selection: &Selection) -> Result<()> {
+        let (mut state, selections) = (self.state.lock(), vec![selection.clone()]);
+        state.deleted_through += 1;
+        let deletion =
+            ArchiveDeletion { number: state.deleted_through, selections: selections.clone(), objects: None };
+        if !state.rows.is_empty() {
+            state.rows.insert(
+                format!("{}{}", ArchiveDeletion::ROWS, deletion.key()).into_bytes(),
+                serde_json::to_vec(&deletion)?,
+            );
+        }
+        for (_, engine) in self.up() {
+            engine.delete_agreed(vec![AgreedDeletions {
+                shard: SHARD,
+                through: deletion.number,
+                selections: selections.clone(),
+            }])?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn leader(&self) -> usize {
+        self.leader.0
+    }
+
+    /// A round of the leader, whose wall clock is ahead by `jump_ms`.
+    pub(crate) fn upload(&mut self, jump_ms: i64, accepts_loss: bool) -> Result<Vec<Pending>> {
+        let (leader, retention_ms) = (self.leader.0, self.now_ms.load(Ordering::Relaxed));
+        let (engine, mut state) =
+            (self.engine(leader).context("the leader is down")?, std::mem::take(&mut self.leader.2));
+        state.list_again();
+        let round = Round {
+            view: &self.views[leader],
+            engine: &engine,
+            shard: SHARD,
+            writer: (self.id, self.leader.1),
+            now_ms: retention_ms + jump_ms,
+            retention_ms,
+            table_tenants: [].into(),
+            settings: None,
+            accepts_loss,
+        };
+        let pending = self.runtime.block_on(round.run(&self.group(leader), &mut state));
+        self.leader.2 = state;
+        self.refresh()?;
+        pending
+    }
+
+    /// The latest catalogue in the bucket.
+    pub(crate) fn catalogue(&self) -> Result<ArchiveIndex> {
+        Ok(self.runtime.block_on(Catalogue::read(&self.views[0], SHARD, None))?.index)
+    }
+
+    /// Imports the archive on every replica that is up.
+    pub(crate) fn restore(&self, raw_from: i64) -> Result<()> {
+        self.refresh()?;
+        for (replica, engine) in self.up() {
+            let (view, index) = (&self.views[replica], self.views[replica].index(SHARD));
+            for span in restore::spans(&index) {
+                self.runtime.block_on(restore::samples(
+                    view,
+                    &engine,
+                    (SHARD, &index),
+                    span,
+                    TimestampMs(raw_from),
+                ))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Loses all nodes, and forms a new cluster that takes the archive over.
+    pub(crate) fn form_anew(&mut self) -> Result<()> {
+        (self.state, self.id) = (Mutex::default(), ClusterId(uuid::Uuid::new_v4()));
+        self.views = (0..REPLICAS).map(|replica| self.new_view(replica)).collect::<Result<_>>()?;
+        (0..REPLICAS).try_for_each(|replica| self.wipe(replica))?;
+        self.runtime.block_on(async {
+            let rows = Catalogue::read(&self.views[0], SHARD, None).await?.rows(&self.views[0]).await?;
+            self.group(0).write_rows(rows).await
+        })
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // The engines refer to each other.
+        (0..REPLICAS).for_each(|replica| self.stop(replica));
+    }
+}

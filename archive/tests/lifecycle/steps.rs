@@ -1,0 +1,491 @@
+//! The steps of a sequence, and the checks after each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use saturn_archive::Span;
+use saturn_model::{Figure, SeriesColumns, TimestampMs, Windows};
+use saturn_storage::{Engine, Ladder, Retention};
+use tempfile::TempDir;
+
+use crate::cluster::{Cluster, REPLICAS, SHARD, repair};
+use crate::reference::{DAY, HOUR, MINUTE, Reference, SERIES, Sample, batch, clock, selection, tenant};
+
+/// Samples are written into the days before this one.
+const DAYS: i64 = 3;
+const SCRAPE: i64 = 5 * MINUTE;
+const ALL: RangeInclusive<i64> = 1..=DAYS * DAY;
+
+/// What a tenant keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Keeps {
+    Everything,
+    Downsampled,
+    NothingOld,
+}
+
+pub(crate) struct Sequence {
+    cluster: Cluster,
+    random: u64,
+    reference: Reference,
+    /// What a restore must and may bring back.
+    archived: Reference,
+    /// The replicas that may have missed writes.
+    behind: BTreeSet<usize>,
+    keeps: [Keeps; 2],
+    is_archive_away: bool,
+    /// Days of which the store has lost an object that is not replaced yet.
+    lost_days: BTreeSet<i64>,
+    /// The raw samples of each day in the latest catalogue.
+    archive_floor: BTreeMap<i64, u64>,
+    /// How many samples of each day were deleted since the last complete upload.
+    deleted: BTreeMap<i64, u64>,
+    writes: Vec<(usize, Vec<i64>)>,
+    pub(crate) history: Vec<String>,
+    _folder: TempDir,
+}
+
+impl Sequence {
+    pub(crate) fn new(seed: u64) -> Result<Self> {
+        // The engines sync often, and no step depends on a real disk.
+        let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
+        Ok(Self {
+            cluster: Cluster::new(folder.path(), (DAYS + 3) * DAY, seed % 4 != 3)?,
+            random: seed,
+            reference: Reference::default(),
+            archived: Reference::default(),
+            behind: BTreeSet::new(),
+            keeps: [Keeps::Everything; 2],
+            is_archive_away: false,
+            lost_days: BTreeSet::new(),
+            archive_floor: BTreeMap::new(),
+            deleted: BTreeMap::new(),
+            writes: Vec::new(),
+            history: Vec::new(),
+            _folder: folder,
+        })
+    }
+
+    fn below(&mut self, end: i64) -> i64 {
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let z = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        ((z ^ (z >> 31)) % end.unsigned_abs()).cast_signed()
+    }
+
+    fn one_of(&mut self, count: usize) -> usize {
+        usize::try_from(self.below(i64::try_from(count).expect("small"))).expect("not negative")
+    }
+
+    fn say(&mut self, step: String) {
+        self.history.push(step);
+    }
+
+    pub(crate) fn run(&mut self, steps: usize) -> Result<()> {
+        for step in 0..steps {
+            match if step < 4 { 0 } else { self.below(100) } {
+                0..10 => self.write_scrapes(),
+                10..16 => self.write_late(),
+                16..20 => self.import_again(),
+                20..27 => self.delete(),
+                27..36 => self.change_retention(),
+                36..39 => self.flush(),
+                39..53 => self.compact(),
+                53..63 => self.settle(),
+                63..72 => self.upload(0),
+                72..74 => self.upload(365 * DAY),
+                74..77 => self.evict(),
+                77..80 => self.toggle_archive(),
+                80..82 => self.lose_object(),
+                82..87 => self.replace_disk(),
+                87..90 => self.restore(),
+                90..93 => self.lose_cluster(),
+                93..98 => self.kill(),
+                _ => self.repair_all(),
+            }?;
+            self.check()?;
+        }
+        self.finish()
+    }
+
+    /// Once all faults are over, everything that is expired must go, and a restore must bring back all that is due.
+    fn finish(&mut self) -> Result<()> {
+        if self.is_archive_away {
+            self.toggle_archive()?;
+        }
+        self.keeps = [Keeps::Downsampled; 2];
+        self.apply_retention();
+        (0..3).try_for_each(|_| self.settle())?;
+        for (replica, engine) in self.cluster.up() {
+            let raw: Vec<_> =
+                engine.days(SHARD).into_iter().filter(|day| !day.raw_windows.is_empty()).collect();
+            ensure!(raw.is_empty(), "replica {replica} never drops the raw samples of {raw:?}");
+        }
+        let windows: Vec<_> =
+            self.cluster.catalogue()?.objects.into_keys().filter(|key| key.starts_with("window/")).collect();
+        ensure!(windows.is_empty(), "{windows:?} never become objects of days");
+        self.check()?;
+        self.lose_cluster()?;
+        self.check()
+    }
+
+    fn write_scrapes(&mut self) -> Result<()> {
+        let (series, start) = (self.one_of(SERIES), self.below(DAYS * 24) * HOUR);
+        let end = (start + [HOUR / 3, 5 * HOUR, DAY, 2 * DAY][self.one_of(4)]).min(DAYS * DAY);
+        self.write(series, (start / SCRAPE..end / SCRAPE).map(|scrape| scrape * SCRAPE + 7000).collect())
+    }
+
+    fn write_late(&mut self) -> Result<()> {
+        let (series, time) = (self.one_of(SERIES), self.below(DAYS * DAY / MINUTE) * MINUTE + 31_000);
+        self.write(series, vec![time])
+    }
+
+    fn import_again(&mut self) -> Result<()> {
+        let earlier = self.one_of(self.writes.len());
+        let (series, times) = self.writes[earlier].clone();
+        self.write(series, times)
+    }
+
+    /// Writes to the replicas that are up. Now and then one of three misses it.
+    fn write(&mut self, series: usize, times: Vec<i64>) -> Result<()> {
+        let (mut up, batch) = (self.cluster.up(), Arc::new(batch(series, &times)));
+        if up.len() == REPLICAS && self.below(3) == 0 {
+            up.remove(self.one_of(REPLICAS));
+        }
+        let mut stored = BTreeSet::new();
+        for (replica, engine) in &up {
+            if self.cluster.runtime.block_on(engine.append(vec![Arc::clone(&batch)]))?[0].refused.is_empty() {
+                stored.insert(*replica);
+            }
+        }
+        self.say(format!(
+            "write series {series} from {} to {}: stored by {stored:?}",
+            clock(times[0]),
+            clock(times[times.len() - 1])
+        ));
+        let samples = || times.iter().map(|time| (series, *time));
+        self.reference.may.extend(samples());
+        self.archived.may.extend(samples());
+        if stored.len() >= 2 {
+            self.reference.must.extend(samples());
+        }
+        self.behind.extend((0..REPLICAS).filter(|replica| !stored.contains(replica)));
+        self.writes.push((series, times));
+        Ok(())
+    }
+
+    fn delete(&mut self) -> Result<()> {
+        self.start_all()?;
+        let (series, start) = (self.one_of(SERIES), self.below(DAYS * DAY / MINUTE) * MINUTE);
+        let range =
+            [start..=start + 12 * MINUTE, start..=start + 9 * HOUR, 0..=DAYS * DAY][self.one_of(3)].clone();
+        self.say(format!("delete series {series} from {} to {}", clock(*range.start()), clock(*range.end())));
+        self.cluster.delete(&selection(series, &range, None))?;
+        for (_, time) in self.archived.may.range((series, *range.start())..=(series, *range.end())) {
+            *self.deleted.entry(time / DAY).or_default() += 1;
+        }
+        self.reference.delete(series, &range);
+        // Until the next upload, a restore may bring them back.
+        let may = self.archived.may.clone();
+        self.archived.delete(series, &range);
+        self.archived.may = may;
+        if self.below(2) == 0 {
+            self.cluster.up().iter().try_for_each(|(_, engine)| engine.clean_tombstones())?;
+        }
+        Ok(())
+    }
+
+    fn change_retention(&mut self) -> Result<()> {
+        let of_tenant = self.one_of(2);
+        self.keeps[of_tenant] = [
+            Keeps::Downsampled,
+            Keeps::Downsampled,
+            Keeps::Downsampled,
+            Keeps::Everything,
+            Keeps::NothingOld,
+        ][self.one_of(5)];
+        self.apply_retention();
+        Ok(())
+    }
+
+    fn apply_retention(&mut self) {
+        self.say(format!("retention {:?}", self.keeps));
+        let short = Some(Duration::from_secs(2 * 86_400));
+        let ladder = |keeps| match keeps {
+            Keeps::Everything => Ladder::default(),
+            Keeps::Downsampled => Ladder { samples: short, ..Ladder::default() },
+            Keeps::NothingOld => Ladder::of_samples(short),
+        };
+        let tenants = (0..2).map(|series| (tenant(series), ladder(self.keeps[series]))).collect();
+        self.cluster.set_retention(Retention { tenants, ..Retention::default() });
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        let replica = self.one_of(REPLICAS);
+        self.say(format!("flush {replica}"));
+        Ok(self.cluster.engine(replica).map_or(Ok(()), |engine| engine.flush())?)
+    }
+
+    fn compact(&mut self) -> Result<()> {
+        let replica = self.one_of(REPLICAS);
+        // Spans of 32 days are joined once they are over.
+        if self.below(8) == 0 {
+            self.cluster.now_ms.store(40 * DAY, Ordering::Relaxed);
+            self.say("a month passes".into());
+        }
+        let flushes = self.below(4) > 0;
+        self.say(format!("compact {replica}, flush: {flushes}"));
+        self.cluster.engine(replica).map_or(Ok(()), |engine| self.maintain(&engine, flushes))
+    }
+
+    fn maintain(&mut self, engine: &Engine, flushes: bool) -> Result<()> {
+        self.reference.must.retain(|(series, _)| self.keeps[series % 2] != Keeps::NothingOld);
+        self.cluster.refresh()?;
+        if flushes {
+            engine.flush()?;
+        }
+        Ok(engine.maintain(TimestampMs(self.cluster.now_ms.load(Ordering::Relaxed)))?)
+    }
+
+    /// Lets all background work run, as some quiet minutes would.
+    fn settle(&mut self) -> Result<()> {
+        self.repair_all()?;
+        for _ in 0..2 {
+            self.say("compact all".into());
+            self.cluster.up().iter().try_for_each(|(_, engine)| self.maintain(engine, true))?;
+            self.upload(0)?;
+        }
+        self.cluster.up().iter().try_for_each(|(_, engine)| self.maintain(engine, true))
+    }
+
+    /// `saturnctl archive save`.
+    fn upload(&mut self, jump_ms: i64) -> Result<()> {
+        let Some(engine) = self.cluster.engine(self.cluster.leader()).filter(|_| self.cluster.has_archive)
+        else {
+            return Ok(());
+        };
+        self.repair(self.cluster.leader())?;
+        engine.flush()?;
+        let uploaded = self.cluster.upload(jump_ms, false);
+        self.say(format!(
+            "upload by {} with its clock {} days ahead: {uploaded:?}",
+            self.cluster.leader(),
+            jump_ms / DAY
+        ));
+        if self.is_archive_away {
+            ensure!(uploaded.is_err(), "an archive that is away is called up to date");
+            return Ok(());
+        }
+        let pending = uploaded?;
+        for pending in &pending {
+            let day = Span::of_key(&pending.key).context("a key of samples")?.start.0 / DAY;
+            ensure!(pending.is_loss && self.lost_days.contains(&day), "{pending:?} without a lost object");
+            // The operator accepts the loss.
+            self.archive_floor.remove(&day);
+            self.archived.must.retain(|(_, time)| time / DAY != day);
+        }
+        if !pending.is_empty() {
+            ensure!(self.cluster.upload(0, true)?.is_empty(), "a loss cannot be accepted");
+        }
+        for object in self.cluster.catalogue()?.objects.values() {
+            ensure!(
+                self.cluster.bucket().join(&object.name).exists(),
+                "the archive is called up to date, but lacks {}",
+                object.name
+            );
+        }
+        self.check_archive()?;
+        self.lost_days.clear();
+        self.deleted.clear();
+        self.archived.must.extend(&self.reference.must);
+        self.archived.may = self.reference.may.clone();
+        Ok(())
+    }
+
+    fn evict(&mut self) -> Result<()> {
+        let before = (1 + self.below(DAYS)) * DAY;
+        self.say(format!("evict before {}", clock(before)));
+        self.cluster.evict(before);
+        Ok(())
+    }
+
+    /// Begins or ends an outage. A cluster without an archive gets one instead.
+    fn toggle_archive(&mut self) -> Result<()> {
+        let (bucket, away) = (self.cluster.bucket(), self.cluster.bucket().with_extension("away"));
+        if !self.cluster.has_archive {
+            self.say("add an archive".into());
+            self.start_all()?;
+            self.cluster.has_archive = true;
+            return (0..REPLICAS).try_for_each(|replica| {
+                self.cluster.stop(replica);
+                self.cluster.start(replica)
+            });
+        }
+        self.is_archive_away = !self.is_archive_away;
+        self.say(format!("archive away: {}", self.is_archive_away));
+        if self.is_archive_away {
+            std::fs::rename(&bucket, away)?;
+            std::fs::write(bucket, "")?;
+        } else {
+            std::fs::remove_file(&bucket)?;
+            std::fs::rename(away, bucket)?;
+        }
+        self.cluster.refresh()
+    }
+
+    fn lose_object(&mut self) -> Result<()> {
+        if self.is_archive_away {
+            return Ok(());
+        }
+        let objects: Vec<_> = self.cluster.catalogue()?.objects.into_iter().collect();
+        let chosen = self.one_of(objects.len().max(1));
+        let Some((key, object)) = objects.get(chosen) else { return Ok(()) };
+        self.say(format!("lose {key}"));
+        let day = Span::of_key(key).context("a key of samples")?.start.0 / DAY;
+        self.lost_days.insert(day);
+        self.archived.must.retain(|(_, time)| time / DAY != day);
+        let _ = std::fs::remove_file(self.cluster.bucket().join(&object.name));
+        Ok(())
+    }
+
+    /// A wiped disk heals from all other replicas. A move copies the replica that leaves, and then heals in the same way.
+    fn replace_disk(&mut self) -> Result<()> {
+        self.start_all()?;
+        let (replica, is_move) = (self.one_of(REPLICAS), self.below(2) == 0);
+        self.say(format!("{} {replica}", if is_move { "move" } else { "wipe" }));
+        if is_move {
+            (0..REPLICAS).filter(|other| *other != replica).try_for_each(|other| self.repair(other))?;
+        }
+        self.cluster.wipe(replica)?;
+        self.repair(replica)
+    }
+
+    fn restore(&mut self) -> Result<()> {
+        if !self.cluster.has_archive || self.is_archive_away || !self.lost_days.is_empty() {
+            return Ok(());
+        }
+        self.start_all()?;
+        let raw_from = self.below(DAYS + 1) * DAY;
+        self.say(format!("restore on the running cluster, raw from {}", clock(raw_from)));
+        self.cluster.restore(raw_from)
+    }
+
+    fn lose_cluster(&mut self) -> Result<()> {
+        if !self.cluster.has_archive || self.is_archive_away || !self.lost_days.is_empty() {
+            return Ok(());
+        }
+        let raw_from = self.below(DAYS + 1) * DAY;
+        self.say(format!("restore into a new cluster, raw from {}", clock(raw_from)));
+        self.cluster.form_anew()?;
+        self.behind.clear();
+        self.reference = self.archived.clone();
+        // The new cluster takes a write before the restore reaches its day.
+        if self.below(3) == 0 {
+            self.write_late()?;
+            let late: Vec<Sample> = self.reference.must.difference(&self.archived.must).copied().collect();
+            // It cannot be told from a duplicate if it lies in a gap of the data that is attached then.
+            late.iter().for_each(|sample| _ = self.reference.must.remove(sample));
+        }
+        self.cluster.restore(raw_from)
+    }
+
+    fn kill(&mut self) -> Result<()> {
+        self.start_all()?;
+        let replica = self.one_of(REPLICAS);
+        self.say(format!("kill {replica}"));
+        self.cluster.stop(replica);
+        Ok(())
+    }
+
+    fn start_all(&mut self) -> Result<()> {
+        (0..REPLICAS)
+            .filter(|replica| self.cluster.engine(*replica).is_none())
+            .collect::<Vec<_>>()
+            .into_iter()
+            .try_for_each(|replica| {
+                self.say(format!("start {replica}"));
+                self.cluster.start(replica)
+            })
+    }
+
+    fn repair(&mut self, replica: usize) -> Result<()> {
+        let own = self.cluster.engine(replica).context("the replica is down")?;
+        self.cluster
+            .up()
+            .iter()
+            .filter(|(other, _)| *other != replica)
+            .try_for_each(|(_, other)| repair(&own, other))?;
+        self.behind.remove(&replica);
+        Ok(())
+    }
+
+    fn repair_all(&mut self) -> Result<()> {
+        self.start_all()?;
+        self.say("repair".into());
+        (0..REPLICAS).try_for_each(|replica| self.repair(replica))
+    }
+
+    /// Every replica that is not behind answers alone, and every two answer together.
+    fn check(&mut self) -> Result<()> {
+        self.cluster.refresh()?;
+        let up = self.cluster.up();
+        let windows = |step_ms, figure| Windows {
+            first_ms: step_ms,
+            last_ms: *ALL.end(),
+            step_ms,
+            range_ms: step_ms,
+            figure: Some(figure),
+        };
+        let looks = [
+            windows(6 * HOUR, Figure::Sum),
+            windows(HOUR / 2, Figure::Sum),
+            Windows::of_each_sample(*ALL.start(), *ALL.end()),
+        ];
+        for (series, look) in (0..SERIES).flat_map(|series| looks.map(|look| (series, look))) {
+            let read = |engine: &Engine| {
+                Ok(engine.select(SHARD, &selection(series, &ALL, Some(look)), 10)?.pop().unwrap_or_default())
+            };
+            let copies = up.iter().map(|(_, engine)| read(engine)).collect::<Result<Vec<SeriesColumns>>>()?;
+            for (at, ((replica, _), copy)) in up.iter().zip(&copies).enumerate() {
+                let context = || format!("replica {replica}, step {}, {:?}", look.step_ms, look.figure);
+                if !self.behind.contains(replica) {
+                    self.reference.check(series, &ALL, copy).with_context(context)?;
+                }
+                let mut merged = copy.clone();
+                merged.merge_copy(&copies[(at + 1) % copies.len()]);
+                // Where replicas differ in a gap, the coordinator reads the raw samples instead.
+                if look.figure == Some(Figure::Values) || !merged.differs_in_part() {
+                    self.reference
+                        .check(series, &ALL, &merged)
+                        .with_context(|| format!("{} and the next", context()))?;
+                }
+            }
+        }
+        self.check_archive()
+    }
+
+    fn check_archive(&mut self) -> Result<()> {
+        if self.is_archive_away {
+            return Ok(());
+        }
+        let mut days: BTreeMap<i64, u64> = BTreeMap::new();
+        for (key, object) in self.cluster.catalogue()?.objects {
+            *days.entry(Span::of_key(&key).context("a key of samples")?.start.0 / DAY).or_default() +=
+                object.samples;
+        }
+        for (day, before) in &self.archive_floor {
+            let (now, deleted) =
+                (days.get(day).copied().unwrap_or(0), self.deleted.get(day).copied().unwrap_or(0));
+            ensure!(
+                now + deleted >= *before,
+                "the archive shrank from {before} to {now} samples of day {day}; {deleted} were deleted"
+            );
+        }
+        self.archive_floor = days;
+        Ok(())
+    }
+}
