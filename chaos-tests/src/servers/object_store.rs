@@ -20,8 +20,11 @@ impl ObjectStore {
     /// The name of the bucket.
     pub const BUCKET: &str = "saturn-tests";
 
-    /// Starts the server and makes the bucket. Its log goes to `folder`.
+    /// Starts the server and makes the bucket. Its log goes to `folder`. `SATURN_TEST_SEAWEEDFS` selects SeaweedFS instead of the mock.
     pub async fn start(folder: &Path) -> Result<Self> {
+        if std::env::var_os("SATURN_TEST_SEAWEEDFS").is_some() {
+            return Self::start_seaweedfs(folder).await;
+        }
         let binary = peer_binary("moto_server", "moto[server], from PyPI")?;
         let port = free_ports(1)[0];
         let address = format!("127.0.0.1:{port}");

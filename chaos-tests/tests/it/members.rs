@@ -6,6 +6,7 @@ pub(crate) mod joining;
 pub(crate) mod listening;
 pub(crate) mod move_steps;
 pub(crate) mod moves;
+pub(crate) mod recovery;
 pub(crate) mod refusals;
 pub(crate) mod replication;
 pub(crate) mod roles;

@@ -4,3 +4,4 @@ mod downsampled_windows;
 pub(crate) mod kept_samples;
 mod maintenance;
 mod old_samples;
+mod replicas;

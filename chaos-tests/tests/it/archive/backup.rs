@@ -89,7 +89,8 @@ async fn away(cluster: &Cluster, store: &mut ObjectStore) -> Result<()> {
     store.resume()?;
     ensure!(reply?.status == 204, "writes need no archive");
     let answer = answer?;
-    let [first, last] = [at - 13 * 60 * MINUTE, at - MINUTE].map(jiff::Timestamp::from_millisecond);
+    // An estimate also reads the period before its window.
+    let [first, last] = [at - (13 * 60 + 30) * MINUTE, at - MINUTE].map(jiff::Timestamp::from_millisecond);
     let span = format!("cannot read the archive, so most samples from {} to {} are missing", first?, last?);
     ensure!(answer.warnings.iter().any(|warning| warning.contains(&span)), "{answer:?}");
     eventually("the archive answers again", Duration::from_secs(60), async || {

@@ -47,7 +47,8 @@ fn downsampled(dir: &Path, period: i64) -> Result<Engine> {
         let labels = Labels::from_pairs([("__name__", name)])?;
         batch.push_series(Fingerprint::of(&tenant(), labels.as_encoded()));
         batch.labels.push((u32::try_from(batch.labels.len())?, labels));
-        scrapes().for_each(|time| batch.push_sample(Sample { timestamp: TimestampMs(time), value: value(time) }));
+        scrapes()
+            .for_each(|time| batch.push_sample(Sample { timestamp: TimestampMs(time), value: value(time) }));
         Ok(())
     };
     add("steady_total", &mut |time| time as f64 / 1000.0)?;
@@ -77,17 +78,26 @@ fn graph(engine: &Engine, query: &str, (start, end, step): (i64, i64, i64)) -> R
 fn check(engine: &Engine, period: i64, window: i64, (start, end, step): (i64, i64, i64)) -> Result<()> {
     let steps = usize::try_from((end - start) / step + 1)?;
     let rates = graph(engine, &format!("rate(steady_total[{window}ms])"), (start, end, step))?;
-    ensure!(rates.len() == steps && rates.iter().all(|(_, rate)| (rate - 1.0).abs() < 0.01), "rates {rates:?}");
+    ensure!(
+        rates.len() == steps && rates.iter().all(|(_, rate)| (rate - 1.0).abs() < 0.01),
+        "rates {rates:?}"
+    );
 
     let (first, last) = (start - step, start + (end - start) / step * step);
     let total = |query: &str| -> Result<f64> {
-        Ok(graph(engine, &format!("{query}[{step}ms])"), (start, end, step))?.iter().map(|(_, value)| value).sum())
+        Ok(graph(engine, &format!("{query}[{step}ms])"), (start, end, step))?
+            .iter()
+            .map(|(_, value)| value)
+            .sum())
     };
     let increases = total("increase(errors")?;
     let (least, most) = (errors(first + period, last - period), errors(first - period, last + period));
     // Windows of whole periods give Prometheus's own result, which misses what happens between two windows.
     let is_exact = step % period == 0 && start % period == 0;
-    ensure!(is_exact || least - 1e-6 <= increases && increases <= most + 1e-6, "increases of {increases}, not {least} to {most}");
+    ensure!(
+        is_exact || least - 1e-6 <= increases && increases <= most + 1e-6,
+        "increases of {increases}, not {least} to {most}"
+    );
     let (counted, scraped) = (total("count_over_time(queue_count")?, (last - first) as f64 / SCRAPE as f64);
     ensure!((counted - scraped).abs() <= 2.0, "{counted} samples, not {scraped}");
 
@@ -118,7 +128,9 @@ fn rates_keep_their_level_increases_add_up_and_spikes_stay_visible() -> Result<(
             let start = if below(2) == 0 { start / step * step } else { start };
             let range = (start, start + step + below(2 * DAY), step);
             let checked = check(&engine, period, window, range);
-            checked.map_err(|error| error.context(format!("period {period}, window {window}, steps {range:?}")))?;
+            checked.map_err(|error| {
+                error.context(format!("period {period}, window {window}, steps {range:?}"))
+            })?;
         }
     }
     Ok(())

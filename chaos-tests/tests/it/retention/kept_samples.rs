@@ -325,7 +325,11 @@ pub(super) fn values(value: Value) -> BTreeMap<(Labels, i64), f64> {
 }
 
 /// Evaluates as frontends do: where too little is left, once more with fitted windows. Returns whether that was necessary, too.
-pub(super) fn evaluate_thinned(engine: &Engine, expr: &Expr, mut params: EvalParams) -> Result<(Value, bool)> {
+pub(super) fn evaluate_thinned(
+    engine: &Engine,
+    expr: &Expr,
+    mut params: EvalParams,
+) -> Result<(Value, bool)> {
     params.all_since = TimestampMs(i64::MAX);
     loop {
         let source = Samples::new(engine, false);
