@@ -42,3 +42,17 @@ tests:
         eval_time: 1441m
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnVersionsDiffer", alertstate="firing", severity="ticket", job="s"}', value: 1}
+
+  - name: the archive loses an object, and one of two restores does not end
+    interval: 10m
+    input_series:
+      - {series: 'saturn_archive_lost_objects{job="s", instance="a"}', values: '0x72 1x10'}
+      - {series: 'saturn_archive_restoring{job="s", instance="a"}', values: '1x30 0x52'}
+      - {series: 'saturn_archive_restoring{job="s", instance="b"}', values: '1x82'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11h, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 13h
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnArchiveLostObjects", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnRestoreUnfinished", alertstate="firing", severity="ticket", job="s", instance="b"}', value: 1}

@@ -241,6 +241,23 @@ groups:
           description: "Node {{ $labels.instance }} could not bring the archive up to date for {{ $value | humanizeDuration }}. Old samples stay on the nodes until it can."
           runbook_url: docs/alerts.md#saturnarchivebehind
 
+      - alert: SaturnArchiveLostObjects
+        expr: saturn_archive_lost_objects > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "The archive has lost objects of {{ $labels.instance }}'s shards"
+          description: "The store has lost or damaged {{ $value }} objects whose raw samples are no longer on the nodes."
+          runbook_url: docs/alerts.md#saturnarchivelostobjects
+
+      - alert: SaturnRestoreUnfinished
+        expr: saturn_archive_restoring == 1
+        for: 12h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has not finished its restore"
+          description: "Node {{ $labels.instance }} has been restoring from the archive for 12 hours. Queries of older samples may be incomplete."
+          runbook_url: docs/alerts.md#saturnrestoreunfinished
+
       - alert: SaturnRetentionWaits
         expr: saturn_storage_retention_waiting_segments > 0
         for: 1d
