@@ -6,6 +6,7 @@
   import Wide from '../parts/Wide.svelte';
   import { maySeeCluster } from '../session.svelte';
   import { durationText, localTime, poll } from '../time.svelte';
+  import ArchiveNotices from './ArchiveNotices.svelte';
   import MemberTable from './MemberTable.svelte';
   import Ring from './Ring.svelte';
   import type { Entry, RingReport, Shard } from './report';
@@ -52,7 +53,8 @@
   {#if ring}
     {#if ring.shardsWithoutQuorum}
       <Notice kind="bad">
-        {ring.shardsWithoutQuorum} shards have no quorum: writes to them fail, and answers may be incomplete.
+        {ring.shardsWithoutQuorum} shards have no quorum: writes to them fail, and answers may be incomplete. If
+        the disks of the missing nodes are lost for good, run <code>saturnctl ring recover</code>.
       </Notice>
     {:else if ring.underReplicatedShards}
       <Notice kind="warn">
@@ -63,6 +65,7 @@
         The nodes run different versions: {versions.join(', ')}. Finish the upgrade.
       </Notice>{/if}
     {#if ring.isPaused}<Notice kind="warn">Rebalancing is paused: no move starts.</Notice>{/if}
+    <ArchiveNotices />
     <div class="top">
       <section class="card" aria-label="The ring"><Ring {ring} /></section>
       <section class="card facts" aria-label="Figures">

@@ -50,3 +50,10 @@ export interface Entry {
   version: number;
   what: string;
 }
+
+export interface ArchiveNode {
+  node: string;
+  error: string | null;
+  pending?: { isLoss: boolean }[];
+  restore: { isRunning: boolean; objects: number; done: number; error: string | null } | null;
+}
