@@ -1,4 +1,4 @@
-//! Compares a shard's index with the store, and removes what is expired or no longer needed.
+//! Compares a shard's index with the store, and removes expired and replaced objects.
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -17,7 +17,7 @@ const REPLACED_KEPT_MS: i64 = 7 * 86_400_000;
 const FORGOTTEN_MAX: usize = 1000;
 
 impl<G: ShardGroup> Archiver<'_, G> {
-    /// Lists the store if that is due, and notes what it has lost.
+    /// Lists the store if that is due, and records the objects that it has lost.
     pub(crate) async fn check_store(&mut self) -> Result<Option<Vec<Listed>>> {
         if !self.state.is_listing_due() {
             return Ok(None);

@@ -17,7 +17,7 @@ use crate::view::of_kind;
 /// How long after its end a time is archived: most late samples have arrived by then.
 const GRACE_MS: i64 = 3_600_000;
 
-/// What this node has of a span.
+/// This node's data of a span.
 #[derive(Clone, Copy, Debug, Default)]
 struct Local {
     version: u64,

@@ -53,7 +53,7 @@ impl ArchiveError {
         error.chain().any(|cause| cause.downcast_ref().is_some_and(Self::is_loss))
     }
 
-    /// Whether an error comes from a store that does not answer.
+    /// Whether an error comes from an unavailable store.
     pub fn is_outage(error: &anyhow::Error) -> bool {
         error.chain().any(|cause| matches!(cause.downcast_ref(), Some(Self::Unavailable { .. })))
     }

@@ -159,7 +159,7 @@ pub(crate) fn sample_objects(index: &ArchiveIndex) -> impl Iterator<Item = (Span
     index.objects.iter().filter_map(|(key, object)| Some((Span::of_key(key)?, object)))
 }
 
-/// What a deletion removes from an object.
+/// The selections of a deletion that apply to an object.
 pub(crate) fn selections_for<'d>(
     deletion: &'d ArchiveDeletion,
     span: Span,
@@ -172,7 +172,7 @@ pub(crate) fn selections_for<'d>(
         .filter(move |selection| applies && selection.start < span.end && span.start <= selection.end)
 }
 
-/// What was deleted of an object since it was written.
+/// The deletions since an object was written.
 pub(crate) fn pending_deletions(index: &ArchiveIndex, span: Span, object: &ArchivedObject) -> Vec<Selection> {
     index.deletions.values().flat_map(|deletion| selections_for(deletion, span, object)).cloned().collect()
 }
@@ -193,7 +193,7 @@ pub(crate) fn deletion_row(key: &str, deletion: Option<&ArchiveDeletion>) -> Sta
     StateRow { key: format!("{}{key}", ArchiveDeletion::ROWS).into_bytes(), value }
 }
 
-/// The row that asks for a catalogue of this revision.
+/// The row that requests a catalogue of this revision.
 pub(crate) fn changed(revision: u64) -> StateRow {
     StateRow { key: CHANGED.into(), value: Some(revision.to_string().into_bytes()) }
 }

@@ -8,9 +8,9 @@
 //!
 //! On top of these is the life cycle of a shard's samples. It knows the cluster only as a [`ShardGroup`].
 //!
-//! * `upload.rs`: the rounds of a shard's leader. `due.rs` finds what the archive lacks, `objects.rs` writes an object, `open_table.rs` the
-//!   Parquet tables of a day, and `clean.rs` removes what is no longer needed.
-//! * [`ArchiveView`] (`view.rs`): what the archive has, for a node's storage engine.
+//! * `upload.rs`: the rounds of a shard's leader. `due.rs` finds outdated objects, `objects.rs` writes an object, `open_table.rs` the
+//!   Parquet tables of a day, and `clean.rs` removes expired and replaced objects.
+//! * [`ArchiveView`] (`view.rs`): the archive's index and objects, for a node's storage engine.
 //! * [`restore`]: the way back.
 //! * `index.rs`: the rows of the shard's Raft group, and the names of objects. `ring/src/records/archive.rs` has their rules, and
 //!   `storage/src/exchange/archived.rs` the content of objects.

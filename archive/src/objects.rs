@@ -16,7 +16,7 @@ use crate::object::ObjectWriter;
 /// Pieces of 1 MiB that wait for the network.
 const PIECES_WAITING: usize = 8;
 
-/// What a new object is made of.
+/// The sources of a new object.
 pub(crate) struct Recipe {
     pub(crate) name: String,
     pub(crate) engine: Engine,
@@ -34,7 +34,7 @@ pub(crate) enum Uploaded {
     Object(ArchivedObject),
     /// No sample is left.
     Empty,
-    /// So many samples would be lost.
+    /// The object would lose this many samples.
     Shrunk(u64),
 }
 

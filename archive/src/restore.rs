@@ -1,4 +1,4 @@
-//! Brings a shard back from the archive. Each step only adds what is missing, so it can be repeated.
+//! Restores a shard from the archive. Each step only adds missing data, so it can be repeated.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::view::{ArchiveView, of_kind, summary};
 /// A shard's catalogue.
 #[derive(Debug, Default)]
 pub struct Catalogue {
-    /// What it lists.
+    /// Its objects and deletions.
     pub index: ArchiveIndex,
     /// The highest revision in the store, which may be a later one.
     highest: u64,
@@ -98,7 +98,7 @@ pub fn spans(index: &ArchiveIndex) -> Vec<Span> {
     sample_objects(index).map(|(span, _)| span).collect()
 }
 
-/// Imports the objects that an index has of a span, without what was deleted since. Of a day that ends before `raw_from`, only the
+/// Imports the objects that an index has of a span, without samples that were deleted since. Of a day that ends before `raw_from`, only the
 /// downsampled data is imported. Returns the number of raw samples.
 ///
 /// # Errors
@@ -176,13 +176,13 @@ async fn as_it_is(
             view.reader().blocking_rows(&name, &pages, view.runtime()).map(|page| page.map_err(&mut invalid));
         let imported = importer.ingest_archived((span.start, span.end), &names, &mut pages);
         drop(pages);
-        // The caller must know whether the store is away or has lost the object.
+        // The caller must know whether the store is unavailable or has lost the object.
         failure.map_or_else(|| Ok(imported?.samples), |failure| Err(failure.into()))
     };
     tokio::task::spawn_blocking(import).await?
 }
 
-/// Imports what the next upload would make of an object that has deleted samples, or is not complete.
+/// Imports an object that has deleted samples or is incomplete, in the form in which the next upload would rewrite it.
 async fn rewritten(
     view: &ArchiveView,
     engine: &Engine,

@@ -45,14 +45,14 @@ pub trait ShardGroup: Sync {
     /// The round has come to one of `saturn_ring::steps::ARCHIVE_STEPS`.
     fn reach(&self, _step: &str) {}
 
-    /// So many objects are still to be written in this round.
+    /// Reports the number of objects that this round still has to write.
     fn note_waiting(&self, _objects: usize) {}
 
     /// An object was uploaded.
     fn note_uploaded(&self, _object: &ArchivedObject) {}
 }
 
-/// What a leader remembers from round to round within its term.
+/// The state that a leader keeps between the rounds of its term.
 #[derive(Debug, Default)]
 pub struct LeaderState {
     /// When the store was listed last.
@@ -122,7 +122,7 @@ impl<'a> Round<'a> {
     /// Brings the archive of the shard up to date. The leader must have applied all that its group has committed.
     ///
     /// # Errors
-    /// If the store or the group fails. What only concerns one object is returned as pending.
+    /// If the store or the group fails. An error that concerns only one object is returned as pending.
     pub async fn run<G: ShardGroup>(self, group: &'a G, state: &'a mut LeaderState) -> Result<Vec<Pending>> {
         // A deletion leaves the record after it has become a row, so this order misses none.
         let (deletions, rows) = (group.deletions()?, group.rows(PREFIX)?);
@@ -170,7 +170,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         Ok(pending)
     }
 
-    /// Archives what the group has of rules, alerts and dashboards, and the settings of the cluster.
+    /// Archives the group's rules, alerts and dashboards, and the settings of the cluster.
     async fn archive_rows(&mut self) -> Result<()> {
         let rows = self.group.rows("")?;
         let rows: Vec<_> = rows.into_iter().filter(|(key, _)| !key.starts_with(PREFIX.as_bytes())).collect();

@@ -28,7 +28,7 @@ const REST: Duration = Duration::from_secs(15);
 /// How long an early release is in force. Old days that are imported later stay for their retention.
 const RELEASE_HOLDS: Duration = Duration::from_secs(3600);
 
-/// What the archive has of a node's shards.
+/// The archived objects of a node's shards.
 #[derive(Debug)]
 pub struct ArchiveView {
     reader: Reader,
@@ -83,7 +83,7 @@ impl ArchiveView {
         &self.runtime
     }
 
-    /// Takes over what a shard's Raft group knows. `rows` reads those with a prefix, and `deletions` must have been read before. Whether
+    /// Reloads the index from a shard's Raft group. `rows` reads those with a prefix, and `deletions` must have been read before. Whether
     /// anything has changed.
     ///
     /// # Errors
@@ -305,8 +305,11 @@ impl Archive for ArchiveView {
         let objects = objects?;
         let read = objects.iter().zip(days).map(|(object, wanted)| {
             self.rows_of(object, |directory| {
-                let selected = wanted.select(directory.rows.iter().map(|row| row.key.as_slice()));
-                selected.into_iter().map(|at| directory.rows[at].clone()).collect()
+                let mut rows: Vec<&Row> = directory.rows.iter().collect();
+                rows.sort_by_key(|row| row.place.start);
+                let keys = rows.iter().map(|row| row.key.as_slice());
+                let selected = wanted.select(keys, object.has_shortened_keys());
+                selected.into_iter().map(|at| rows[at].clone()).collect()
             })
         });
         self.wait(READ_MAX, futures::future::try_join_all(read))

@@ -25,6 +25,7 @@ use crate::segments::kept::Kind;
 use crate::segments::keys::{KeptSegment, Scope, Segment, SeriesKey, Span, Tombstone};
 use crate::segments::mask::Mask;
 use crate::segments::past;
+use archive::ArchivedSource;
 pub(crate) use archive::needs_archive;
 use kept_source::{KeptSource, Look, OfDay};
 
@@ -80,8 +81,8 @@ struct Source<'a> {
     kept: Vec<usize>,
     /// The other sources of its day, if it or they span the whole day.
     same_day: Vec<usize>,
-    /// Of a downsampled day: its raw samples in the archive, and what hides some of those.
-    archived: Option<(SegmentReader<'a>, Mask)>,
+    /// The raw samples that the archive has of a downsampled day.
+    archived: Option<ArchivedSource<'a>>,
     /// Whether its samples are wanted from the archive, which did not answer.
     is_unread: bool,
 }
@@ -382,10 +383,8 @@ impl<'a> Scan<'a> {
             columns.left_out.unread = columns.left_out.unread.join(Unread(Some(span)));
         }
         let range = if has_raw { whole_periods(&self.range) } else { self.range.clone() };
-        if let Some((reader, mask)) = archived
-            && !reader.is_not_archived(key)?
-        {
-            reader.read(key, ordinal, &range, mask, &mut self.late)?;
+        if let Some(archived) = archived {
+            archived.read((key, ordinal), &range, &mut self.late)?;
         }
         let finest_first;
         let kept = if has_raw || mask.hides_some_of(ordinal) {

@@ -31,7 +31,7 @@ const ARCHIVE_RETENTION: Duration = Duration::from_secs(200 * 86_400);
 /// The engines that are up.
 type Engines = Arc<Mutex<[Option<Engine>; REPLICAS]>>;
 
-/// Copies what one replica lacks from another, as repair does.
+/// Copies missing samples from one replica to another, as repair does.
 pub(crate) fn repair(to: &Engine, from: &Engine) -> Result<()> {
     let (mut windows, snapshot) = (Vec::new(), from.snapshot(SHARD));
     let is_downsampled = |day| {
@@ -128,7 +128,7 @@ pub(crate) struct Cluster {
     engines: Engines,
     pub(crate) views: Vec<Arc<ArchiveView>>,
     state: Mutex<State>,
-    /// The leader, its term, and what it remembers.
+    /// The leader, its term, and its state.
     leader: (usize, u64, LeaderState),
     id: ClusterId,
     pub(crate) now_ms: Arc<AtomicI64>,

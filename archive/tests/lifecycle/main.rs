@@ -1,6 +1,6 @@
 //! Random sequences of everything that happens to old samples, on three real storage engines and a real archive in a folder.
 //!
-//! After each step, the replicas' answers are compared with a reference model, and the archive may have shrunk only by deletions.
+//! After each step, the replicas' query results are compared with a reference model, and the archive may have shrunk only by deletions.
 //! `SATURN_SEQUENCES` sets how many sequences run, and `SATURN_SEED` the first.
 
 mod cluster;
@@ -8,7 +8,9 @@ mod old_objects;
 mod reference;
 mod steps;
 
-use anyhow::{Context as _, Result, ensure};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
 
 use steps::Sequence;
 
@@ -19,13 +21,18 @@ fn setting(name: &str, default: u64) -> Result<u64> {
     std::env::var(name).map_or(Ok(default), |text| text.parse().context(name.to_owned()))
 }
 
-#[expect(clippy::print_stdout, reason = "the test runner shows it with the test")]
 fn run_every_other(parity: u64) -> Result<()> {
     let (first, count) = (setting("SATURN_SEED", 0)?, setting("SATURN_SEQUENCES", SEQUENCES)?);
+    run((first..first + count).filter(|seed| seed % 2 == parity))
+}
+
+#[expect(clippy::print_stdout, reason = "the test runner shows it with the test")]
+fn run(seeds: impl IntoIterator<Item = u64>) -> Result<()> {
     let mut failed = Vec::new();
-    for seed in (first..first + count).filter(|seed| seed % 2 == parity) {
+    for seed in seeds {
         let mut sequence = Sequence::new(seed)?;
-        if let Err(error) = sequence.run(STEPS) {
+        let outcome = catch_unwind(AssertUnwindSafe(|| sequence.run(STEPS)));
+        if let Err(error) = outcome.unwrap_or_else(|_| Err(anyhow!("panicked"))) {
             println!("seed {seed}: {error:#}\n  {}", sequence.history.join("\n  "));
             failed.push(seed);
         }
@@ -42,4 +49,10 @@ fn old_samples_survive_their_life_cycle_even_seeds() -> Result<()> {
 #[test]
 fn old_samples_survive_their_life_cycle_odd_seeds() -> Result<()> {
     run_every_other(1)
+}
+
+/// In these sequences, a new replica has no downsampled data in the time range of a deletion that the archive has not applied yet.
+#[test]
+fn a_new_replica_reads_no_deleted_samples_from_the_archive() -> Result<()> {
+    run([576, 1029])
 }

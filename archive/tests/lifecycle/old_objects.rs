@@ -1,15 +1,38 @@
-//! Objects that version 0.2.0 wrote.
+//! Objects that version 0.2.0 wrote, and objects that lack some of a node's series.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result};
-use saturn_archive::{Cipher, ObjectWriter, Span, restore};
-use saturn_model::{Figure, TimestampMs, Windows};
+use anyhow::{Context as _, Result, ensure};
+use saturn_archive::{Cipher, Deletions, ObjectWriter, Span, restore};
+use saturn_model::{Figure, Selection, TimestampMs, WINDOW_MS, Windows};
 use saturn_ring::{ArchiveIndex, ArchivedObject};
-use saturn_storage::ArchivedRow;
+use saturn_storage::{ArchivedRow, Ladder, Retention};
 
 use crate::cluster::{Cluster, SHARD};
 use crate::reference::{DAY, MINUTE, Reference, batch, selection};
+
+/// Writes the raw samples that replica 0 has before `end` into an object, without downsampled data.
+fn write_object(cluster: &Cluster, end: i64) -> Result<ArchivedObject> {
+    let (engine, name) = (cluster.engine(0).context("up")?, "old-object");
+    let (mut writer, mut bytes) = (ObjectWriter::new(name, &Cipher::new(&[])), Vec::new());
+    let archived = engine.snapshot(SHARD).archive((TimestampMs(0), TimestampMs(end)), &[], |key, row| {
+        if ArchivedRow::of(key) != Some(ArchivedRow::Kept) {
+            bytes.extend(writer.put(key, row).expect("written").unwrap_or_default());
+        }
+        Ok(())
+    })?;
+    let (end, summary) = writer.finish()?;
+    std::fs::write(cluster.bucket().join(name), [bytes, end].concat())?;
+    Ok(ArchivedObject {
+        name: name.into(),
+        bytes: summary.bytes,
+        directory_bytes: summary.directory_bytes,
+        series: archived.series,
+        samples: archived.samples,
+        ..ArchivedObject::default()
+    })
+}
 
 #[test]
 fn a_day_without_downsampled_data_can_be_attached() -> Result<()> {
@@ -19,25 +42,9 @@ fn a_day_without_downsampled_data_can_be_attached() -> Result<()> {
     let times: Vec<i64> = (1..1440).map(|minute| minute * MINUTE).collect();
     cluster.runtime.block_on(old.append(vec![Arc::new(batch(0, &times))]))?;
 
-    let (day, name) = (Span::day(0), "old-object");
-    let (mut writer, mut bytes) = (ObjectWriter::new(name, &Cipher::new(&[])), Vec::new());
-    let archived = old.snapshot(SHARD).archive((day.start, day.end), &[], |key, row| {
-        if ArchivedRow::of(key) != Some(ArchivedRow::Kept) {
-            bytes.extend(writer.put(key, row).expect("written").unwrap_or_default());
-        }
-        Ok(())
-    })?;
-    let (end, summary) = writer.finish()?;
-    std::fs::write(cluster.bucket().join(name), [bytes, end].concat())?;
-    let object = ArchivedObject {
-        name: name.into(),
-        bytes: summary.bytes,
-        directory_bytes: summary.directory_bytes,
-        series: archived.series,
-        samples: archived.samples,
-        ..ArchivedObject::default()
-    };
-    let index = ArchiveIndex { objects: [(day.key(), object)].into(), ..ArchiveIndex::default() };
+    let day = Span::day(0);
+    let objects = [(day.key(), write_object(&cluster, DAY)?)].into();
+    let index = ArchiveIndex { objects, ..ArchiveIndex::default() };
     cluster.runtime.block_on(restore::samples(
         &cluster.views[1],
         &new,
@@ -51,4 +58,59 @@ fn a_day_without_downsampled_data_can_be_attached() -> Result<()> {
         Windows { first_ms: DAY, last_ms: DAY, step_ms: DAY, range_ms: DAY, figure: Some(Figure::Sum) };
     let read = new.select(SHARD, &selection(0, &(1..=DAY), Some(windows)), 10)?.pop().unwrap_or_default();
     Reference { must: samples(), may: samples() }.check(0, &(1..=DAY), &read)
+}
+
+/// The object has the series of the first tenant. Those of the second were downsampled before the cluster had an archive.
+fn read_beside_unarchived_series(has_shortened_keys: bool) -> Result<()> {
+    // Enough for several rows of names.
+    const SERIES_PER_TENANT: usize = 2100;
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::new(folder.path(), 5 * DAY, false)?;
+    cluster.stop(2);
+    let times: [Vec<i64>; 2] = [(1..20).map(|minute| minute * MINUTE).collect(), vec![25 * MINUTE]];
+    let append = |tenant: usize| {
+        let batches =
+            (0..SERIES_PER_TENANT).map(|series| Arc::new(batch(2 * series + tenant, &times[tenant])));
+        let batches: Vec<_> = batches.collect();
+        let mut engines = cluster.up().into_iter();
+        engines.try_for_each(|(_, engine)| cluster.runtime.block_on(engine.append(batches.clone())).map(drop))
+    };
+    append(0)?;
+    let object = if has_shortened_keys {
+        // The pages of a day's first window are those that version 0.2.0 wrote for the day.
+        write_object(&cluster, WINDOW_MS)?
+    } else {
+        ArchivedObject { downsampled_series: Some(0), ..write_object(&cluster, DAY)? }
+    };
+    append(1)?;
+    let default = Ladder { samples: Some(Duration::from_secs(86_400)), ..Ladder::default() };
+    cluster.set_retention(Retention { default, ..Retention::default() });
+    let engine = cluster.engine(0).context("up")?;
+    engine.flush()?;
+    engine.maintain(TimestampMs(5 * DAY))?;
+    ensure!(engine.days(SHARD)[0].raw_windows.is_empty(), "the day is not downsampled");
+
+    let row = (format!("archive/objects/{}", Span::day(0).key()).into_bytes(), serde_json::to_vec(&object)?);
+    cluster.views[0].refresh(SHARD, &Deletions::default(), |_| anyhow::Ok(vec![row.clone()]))?;
+    engine.use_archive(Arc::clone(&cluster.views[0]) as _);
+    for (tenant, times) in times.iter().enumerate() {
+        let one = selection(tenant, &(1..=DAY), Some(Windows::of_each_sample(1, DAY)));
+        let all = Selection { matchers: Vec::new(), ..one.clone() };
+        for (selection, count) in [(one, 1), (all, SERIES_PER_TENANT)] {
+            let read = engine.select(SHARD, &selection, usize::MAX)?;
+            assert_eq!(read.len(), count);
+            read.iter().for_each(|series| assert_eq!(&series.timestamps, times, "{}", series.labels));
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_series_that_an_object_lacks_gets_no_samples_of_another() -> Result<()> {
+    read_beside_unarchived_series(false)
+}
+
+#[test]
+fn a_series_that_an_old_object_lacks_gets_no_samples_of_another() -> Result<()> {
+    read_beside_unarchived_series(true)
 }

@@ -71,7 +71,7 @@ impl Reference {
         self.may.retain(|(of, time)| *of != series || !range.contains(time));
     }
 
-    /// Compares what was read of a series in a time range: the count and the sum of each quarter of a day, and the stored samples.
+    /// Compares a query result with the model: the count and the sum of each quarter of a day, and the stored samples.
     pub(crate) fn check(
         &self,
         series: usize,
@@ -79,7 +79,7 @@ impl Reference {
         read: &SeriesColumns,
     ) -> Result<()> {
         let quarter = |time: i64| period_end(time, 6 * HOUR);
-        // What was read, what must exist, and what may: each as a count and a sum.
+        // The samples that were read, that must exist, and that may exist: each as a count and a sum.
         let mut quarters: BTreeMap<i64, [(u32, f64); 3]> = BTreeMap::new();
         let mut add = |time: i64, column: usize, (count, sum): (u32, f64)| {
             let total = &mut quarters.entry(quarter(time)).or_default()[column];

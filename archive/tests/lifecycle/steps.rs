@@ -20,7 +20,7 @@ const DAYS: i64 = 3;
 const SCRAPE: i64 = 5 * MINUTE;
 const ALL: RangeInclusive<i64> = 1..=DAYS * DAY;
 
-/// What a tenant keeps.
+/// The retention of a tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Keeps {
     Everything,
@@ -32,7 +32,7 @@ pub(crate) struct Sequence {
     cluster: Cluster,
     random: u64,
     reference: Reference,
-    /// What a restore must and may bring back.
+    /// The samples that a restore must and may bring back.
     archived: Reference,
     /// The replicas that may have missed writes.
     behind: BTreeSet<usize>,
@@ -112,7 +112,7 @@ impl Sequence {
         self.finish()
     }
 
-    /// Once all faults are over, everything that is expired must go, and a restore must bring back all that is due.
+    /// Once all faults are over, all expired samples must be dropped, and a restore must bring back all archived ones.
     fn finish(&mut self) -> Result<()> {
         if self.is_archive_away {
             self.toggle_archive()?;
@@ -277,7 +277,7 @@ impl Sequence {
             jump_ms / DAY
         ));
         if self.is_archive_away {
-            ensure!(uploaded.is_err(), "an archive that is away is called up to date");
+            ensure!(uploaded.is_err(), "an unavailable archive is reported as up to date");
             return Ok(());
         }
         let pending = uploaded?;
@@ -429,7 +429,7 @@ impl Sequence {
         (0..REPLICAS).try_for_each(|replica| self.repair(replica))
     }
 
-    /// Every replica that is not behind answers alone, and every two answer together.
+    /// Checks the result of each replica that is not behind, and the merged result of each pair.
     fn check(&mut self) -> Result<()> {
         self.cluster.refresh()?;
         let up = self.cluster.up();

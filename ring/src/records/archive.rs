@@ -6,7 +6,7 @@
 //! 1. Only the leader of the group changes this, within one term of office. It uploads the union of what a quorum of replicas holds and of the
 //!    objects that it replaces, each time under a new name, and only then names it here.
 //! 2. It lists all objects in a *catalogue*, with which a restore begins, and then notes that the catalogue is there.
-//! 3. A replica lets samples go if the archive has all that the replica has, in an object of a catalogue.
+//! 3. A replica drops raw samples only if the archive has all of them, in an object of a catalogue.
 //! 4. Objects that were replaced stay for some days. Objects that nobody names here are removed by a later leader: whoever uploaded them cannot
 //!    name them any more.
 //! 5. Samples leave the archive only by a recorded [`ArchiveDeletion`], or by the archive's own retention.
@@ -47,6 +47,13 @@ pub struct ArchivedObject {
     pub downsampled_series: Option<u64>,
 }
 
+impl ArchivedObject {
+    /// Whether version 0.2.0 wrote it, which shortened the series keys in the pages of a day.
+    pub fn has_shortened_keys(&self) -> bool {
+        self.downsampled_series.is_none()
+    }
+}
+
 /// A tombstone: a deletion that some objects do not know yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -60,7 +67,7 @@ pub struct ArchiveDeletion {
 }
 
 impl ArchiveDeletion {
-    /// What the keys of their rows begin with.
+    /// The key prefix of their rows.
     pub const ROWS: &str = "archive/deletions/";
 
     /// Its key in [`ArchiveIndex::deletions`].
@@ -82,7 +89,7 @@ impl From<&Deletion> for ArchiveDeletion {
     }
 }
 
-/// What the archive holds of a shard.
+/// The archived objects of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveIndex {

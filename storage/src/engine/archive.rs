@@ -1,6 +1,8 @@
-//! What an engine asks of the archive and of the other replicas before it drops raw samples (`exchange/verified.rs`), and how it reads
+//! How an engine checks the archive and the other replicas before it drops raw samples (`exchange/verified.rs`), and how it reads
 //! them in the archive afterwards.
 
+use std::collections::BTreeSet;
+use std::mem::take;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -8,8 +10,10 @@ use saturn_model::{Selection, ShardId, TimestampMs};
 
 use crate::segments::keys::SeriesKey;
 
-/// What the key of a page begins with.
+/// The first byte of the key of a page.
 pub(crate) const PAGE: u8 = b'p';
+/// The first byte of the key of a row of series names.
+pub(crate) const NAMES: u8 = b'n';
 
 /// An archive, as far as an engine needs it: for days whose samples are gone here, or are about to go.
 pub trait Archive: std::fmt::Debug + Send + Sync {
@@ -34,7 +38,7 @@ pub trait Archive: std::fmt::Debug + Send + Sync {
     /// Samples of whole days before this time go as soon as the archive has them, however long they would be kept.
     fn release_before(&self, shard: ShardId) -> TimestampMs;
 
-    /// The rows of the shard's days that [`ArchivedDay::select`] wants, with their keys, day by day. Blocks.
+    /// The rows that [`ArchivedDay::select`] chooses of each day, with their keys. Blocks.
     ///
     /// # Errors
     /// As with [`Archive::objects`].
@@ -54,7 +58,7 @@ pub struct StoredObject {
     pub start: TimestampMs,
     /// Ascending by key.
     pub rows: Rows,
-    /// What was deleted since it was written.
+    /// The deletions since it was written.
     pub deletions: Vec<Selection>,
 }
 
@@ -71,18 +75,29 @@ pub struct ArchivedDay {
 }
 
 impl ArchivedDay {
-    /// Which rows of an object have the series. `keys`: of all rows, ascending.
-    pub fn select<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> Vec<usize> {
+    /// The positions of the pages that may have the series. `keys`: of all rows of the object, in the order in which they were written.
+    ///
+    /// Version 0.2.0 wrote pages with shortened keys, which can also match a series that is not in the object. For such an object,
+    /// `with_names` adds the rows that name the series of these pages.
+    pub fn select<'k>(&self, keys: impl Iterator<Item = &'k [u8]>, with_names: bool) -> Vec<usize> {
         let mut series = self.series.iter().peekable();
-        let mut selected = Vec::new();
+        let mut selected = BTreeSet::new();
+        // A series is named in the first row after its page, or in a row that was written since the last page but one.
+        let (mut earlier_names, mut latest_names, mut needs_next_names) = (Vec::new(), Vec::new(), false);
         for (at, key) in keys.enumerate() {
+            if with_names && key.first() == Some(&NAMES) {
+                latest_names.push(at);
+                selected.extend(take(&mut needs_next_names).then_some(at));
+            }
             let Some(last) = key.strip_prefix(&[PAGE]).and_then(|key| key.first_chunk()) else { continue };
             if series.peek().is_some_and(|series| series.0 <= *last) {
-                selected.push(at);
+                selected.extend(earlier_names.iter().chain(&latest_names).chain([&at]));
+                needs_next_names = true;
             }
-            // The last series of a page may go on in the next one.
+            earlier_names = take(&mut latest_names);
+            // The last series of a page may continue in the next one.
             while series.next_if(|series| series.0 < *last).is_some() {}
         }
-        selected
+        selected.into_iter().collect()
     }
 }

@@ -58,6 +58,9 @@ pub(crate) struct Store {
     pub(crate) graveyard: Mutex<Vec<Arc<Segment>>>,
     /// Held by a merge from its choice to its end.
     pub(crate) merging: Mutex<()>,
+    /// Shared by imports of archived samples, and exclusive for a join: a joined segment stands for all days with lower numbers, so none of
+    /// these may still be on its way.
+    pub(crate) day_imports: RwLock<()>,
     /// Held by a round of maintenance.
     pub(crate) maintaining: Mutex<()>,
     /// Data that merges skip, because it is damaged or too dense.
@@ -82,7 +85,7 @@ pub(crate) struct Store {
     pub(crate) archive: OnceLock<Arc<dyn Archive>>,
     /// The other replicas of this node's shards.
     pub(crate) replicas: OnceLock<Arc<dyn Replicas>>,
-    /// What was compared with the archive and with the replicas.
+    /// The results of comparisons with the archive and with the replicas.
     pub(crate) verified: Verified,
     pub(crate) day_digests: DayDigests,
     /// Held by retention from its decision to downsample days until reads see that.
@@ -126,6 +129,7 @@ impl Store {
             disk_segments: AtomicU64::new(meta.segments.len() as u64),
             graveyard: Mutex::default(),
             merging: Mutex::default(),
+            day_imports: RwLock::default(),
             maintaining: Mutex::default(),
             quarantine: Mutex::default(),
             dropped: Mutex::default(),

@@ -18,7 +18,7 @@ use std::ops::RangeInclusive;
 use roaring::RoaringBitmap;
 use saturn_model::{Fingerprint, Labels, Selection, SeriesColumns, TenantId, TimestampMs};
 
-use crate::engine::archive::{PAGE, StoredObject};
+use crate::engine::archive::{NAMES, PAGE, StoredObject};
 use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
 use crate::exchange::exported::EXPORT_CHUNK_BYTES_MAX;
@@ -30,12 +30,11 @@ use crate::segments::page::{FinishedPage, Page, PageWriter};
 use crate::segments::tiers::{Downsampled, KeptChunk};
 use crate::segments::writer::{Samples, push_samples};
 use crate::wire::Reader;
-use union::{Union, UnionSeries, is_selected};
+use union::{Union, UnionSeries, is_selected, key_of};
 
 /// Series of one row of names.
 const NAMES_TOGETHER: usize = if cfg!(test) { 3 } else { 1024 };
-/// What rows of names and of kept samples begin with.
-const NAMES: u8 = b'n';
+/// The first byte of the key of a row of downsampled data.
 const KEPT: u8 = b'k';
 
 /// What kind of row an archive has.
@@ -106,7 +105,9 @@ impl<'a> ShardSnapshot<'a> {
     ) -> Result<ArchivedSpan, StorageError> {
         let (_, span) = span_of(start, end)?;
         let (mut union, with_five_minutes) = self.union(start.0..=end.0 - 1, span == Span::Day, replaced)?;
-        let (mut pages, mut archived) = (PageWriter::new(start.0), ArchivedSpan::default());
+        let mut pages =
+            if span == Span::Day { PageWriter::with_whole_keys(start.0) } else { PageWriter::new(start.0) };
+        let mut archived = ArchivedSpan::default();
         let (mut name_rows, mut kept_rows) = (Numbered::default(), Numbered::default());
         let (mut labels, mut tenant, mut named) = (Vec::new(), None, 0);
         let (mut kept, mut kept_bytes): (Vec<ExportedSeries>, usize) = (Vec::new(), 0);
@@ -198,14 +199,11 @@ impl<'a> ShardSnapshot<'a> {
     ) -> Result<bool, StorageError> {
         let mut hashes = HashMap::new();
         for row in names {
-            let named = read_names(row)?.into_iter();
-            hashes.extend(
-                named.map(|name| (Fingerprint::of(&name.tenant, name.labels.as_encoded()), name.hash)),
-            );
+            hashes.extend(read_names(row)?.iter().map(|name| (name.key(), name.hash)));
         }
         let (mut union, _) = self.union(start.0..=end.0 - 1, false, &[])?;
         while let Some(UnionSeries { key, raw, .. }) = union.next()? {
-            if hashes.get(&key.fingerprint()) != Some(&series_hash(key.fingerprint(), &raw)) {
+            if hashes.get(&key) != Some(&series_hash(key.fingerprint(), &raw)) {
                 return Ok(false);
             }
         }
@@ -275,6 +273,12 @@ pub(crate) struct ArchivedName {
     pub(crate) labels: Labels,
     /// The sum of the hashes of its samples.
     pub(crate) hash: u64,
+}
+
+impl ArchivedName {
+    pub(crate) fn key(&self) -> SeriesKey {
+        key_of(&self.tenant, &self.labels)
+    }
 }
 
 /// Reads samples back, series by series, in the order in which they were archived.

@@ -1,7 +1,7 @@
 //! Digests of whole days, by which replicas compare downsampled data.
 //!
 //! Replicas downsample at different moments, and one may have folded late samples in that another had from the start. So they cannot compare
-//! what they store. They compare what every tier preserves: for each series and quarter of a day, the number of samples and the times of the
+//! what they store. They compare the values that every tier preserves: for each series and quarter of a day, the number of samples and the times of the
 //! first and the last one. Series that are raw on both sides are also compared sample by sample.
 
 use std::collections::HashSet;

@@ -229,17 +229,16 @@ impl Importer<'_> {
         store.check_disk()?;
         let (window, span) = archived::span_of(start, end)?;
         let mut archived = ArchivedSeries::new(start, names, pages)?;
-        let named = |ArchivedName { tenant, labels, .. }: &ArchivedName| {
-            let fingerprint = Fingerprint::of(tenant, labels.as_encoded());
-            let columns = SeriesColumns { labels: labels.clone(), ..SeriesColumns::default() };
-            let series = ExportedSeries { tenant: tenant.clone(), columns, kept: Vec::new() };
-            (SeriesKey::new(labels.metric_name(), fingerprint), series)
+        let named = |name: &ArchivedName| {
+            let columns = SeriesColumns { labels: name.labels.clone(), ..SeriesColumns::default() };
+            (name.key(), ExportedSeries { tenant: name.tenant.clone(), columns, kept: Vec::new() })
         };
         let series: Vec<(SeriesKey, ExportedSeries)> = archived.names().iter().map(named).collect();
         if !series.is_sorted_by(|a, b| a.0 < b.0) {
             return Err(invalid("the archived object is damaged: its series are not in their order".into()));
         }
         let known_before = self.ordinals.len();
+        let _no_join = store.day_imports.read();
         let (number, mut windows, assigned) = {
             let mut next_segment = store.next_segment.lock();
             let number = *next_segment;
@@ -436,7 +435,7 @@ impl Importer<'_> {
         for series in series.iter().filter(|series| !series.kept.is_empty()) {
             let (key, ordinals) = (series.row.key_in_segments(), self.all_ordinals(series));
             let received = Downsampled::from_chunks(&series.kept)
-                .ok_or_else(|| invalid(format!("kept samples of {} are damaged", series.row.labels)))?;
+                .ok_or_else(|| invalid(format!("downsampled data of {} is damaged", series.row.labels)))?;
             let mut kept =
                 match own.iter_mut().find_map(|day| Some((day.ordinal_of(ordinals.iter().copied())?, day))) {
                     Some((ordinal, day)) => day.read(&key, ordinal)?,

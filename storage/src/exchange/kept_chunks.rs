@@ -43,7 +43,7 @@ impl<'a> ThinnedDay<'a> {
         ordinals.find(|ordinal| self.day.ordinals.contains(*ordinal))
     }
 
-    /// What is kept of a series of the day, without what was deleted. To be called with ascending series.
+    /// The downsampled data of a series, without deleted periods. To be called with ascending series.
     pub(crate) fn read(&mut self, key: &SeriesKey, ordinal: u32) -> Result<Downsampled, StorageError> {
         let mut parts = Vec::new();
         for (kept, reader) in
@@ -63,7 +63,7 @@ impl<'a> ThinnedDay<'a> {
 
 /// The error for stored downsampled data that cannot be decoded.
 pub(crate) fn damaged(store: &Store, shard: ShardId) -> StorageError {
-    store.rocks.inconsistent(format!("kept samples of shard {shard} are damaged"))
+    store.rocks.inconsistent(format!("downsampled data of shard {shard} is damaged"))
 }
 
 /// Whether chunks are of the day that begins with this window.

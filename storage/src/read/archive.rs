@@ -1,16 +1,21 @@
-//! Days whose samples are gone here, and in an archive: for readers that look at each sample.
+//! Reads the raw samples of downsampled days from the archive, for queries that need every sample.
 
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use saturn_model::{Selection, TimestampMs};
+use saturn_model::{Selection, SeriesColumns, TimestampMs};
 
-use crate::engine::archive::ArchivedDay;
+use crate::engine::archive::{ArchivedDay, Rows};
 use crate::engine::store::Store;
 use crate::error::StorageError;
+use crate::exchange::archived::{ArchivedName, ArchivedRow, read_names};
+use crate::rocks::SegmentReader;
 use crate::segments::keys::{SeriesKey, Tombstone};
+use crate::segments::mask::Mask;
 use crate::segments::past;
 
-use super::{Look, Scan};
+use super::{Look, Scan, Source};
 
 /// Series whose pages are fetched together, of all days at once.
 const SERIES_TOGETHER: usize = 512;
@@ -25,7 +30,57 @@ pub(crate) fn needs_archive(store: &Store, selection: &Selection) -> bool {
         })
 }
 
-impl Scan<'_> {
+/// Some pages of a day in the archive.
+pub(super) struct ArchivedSource<'a> {
+    reader: SegmentReader<'a>,
+    /// Includes the deletions that were not yet applied to the object.
+    mask: Mask,
+    /// The series of the pages, if these have shortened keys.
+    named: Option<HashSet<SeriesKey>>,
+}
+
+impl ArchivedSource<'_> {
+    /// Adds the samples of a series. The object may lack it, for example if it was downsampled before the cluster had an archive. To be
+    /// called with ascending series.
+    pub(super) fn read(
+        &mut self,
+        (key, ordinal): (&SeriesKey, u32),
+        range: &RangeInclusive<i64>,
+        columns: &mut SeriesColumns,
+    ) -> Result<(), StorageError> {
+        if self.named.as_ref().is_none_or(|named| named.contains(key)) && self.reader.finds(key)? {
+            self.reader.read(key, ordinal, range, &self.mask, columns)?;
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Scan<'a> {
+    fn open_archived(
+        &self,
+        source: &Source<'a>,
+        rows: Rows,
+        deletions: Vec<Selection>,
+    ) -> Result<ArchivedSource<'a>, StorageError> {
+        let segment = &source.segment;
+        let tombstone = |deletion: Selection| {
+            let (shard, first_ms, last_ms) = (self.shard.id, deletion.start.0, deletion.end.0);
+            // The downsampled data may have nothing left in the deletion's own time range.
+            let (start, end) = (TimestampMs(segment.first_ms), TimestampMs(segment.last_ms));
+            let ordinals = past::matching(self.store, &self.shard, &Selection { start, end, ..deletion })?;
+            Ok(Arc::new(Tombstone { shard, number: u64::MAX, first_ms, last_ms, ordinals }))
+        };
+        let tombstones = deletions.into_iter().map(tombstone).collect::<Result<Vec<_>, StorageError>>()?;
+        let (names, pages): (Rows, Rows) =
+            rows.into_iter().partition(|(key, _)| ArchivedRow::of(key) == Some(ArchivedRow::Names));
+        let mut named: Option<HashSet<SeriesKey>> = None;
+        for (_, row) in &names {
+            named.get_or_insert_default().extend(read_names(row)?.iter().map(ArchivedName::key));
+        }
+        let reader = self.store.rocks.archived_reader(segment, Arc::new(pages));
+        Ok(ArchivedSource { reader, mask: source.mask.and(tombstones), named })
+    }
+
     /// Fetches what the archive has of the next series. If it does not answer, what is kept here is read instead, and the reader learns which
     /// time it misses.
     pub(super) fn fetch_archived(&mut self) -> Result<(), StorageError> {
@@ -62,17 +117,9 @@ impl Scan<'_> {
         }
         match archive.pages(self.shard.id, &days) {
             Ok(pages) => {
-                for ((place, deletions), pages) in places.into_iter().zip(pages) {
-                    let tombstone = |deletion: &Selection| {
-                        let ordinals = past::matching(self.store, &self.shard, deletion)?;
-                        let (shard, first_ms, last_ms) = (self.shard.id, deletion.start.0, deletion.end.0);
-                        Ok(Arc::new(Tombstone { shard, number: u64::MAX, first_ms, last_ms, ordinals }))
-                    };
-                    let tombstones =
-                        deletions.iter().map(tombstone).collect::<Result<Vec<_>, StorageError>>()?;
-                    let source = &mut self.sources[place];
-                    let reader = self.store.rocks.archived_reader(&source.segment, Arc::new(pages));
-                    source.archived = Some((reader, source.mask.and(tombstones)));
+                for ((place, deletions), rows) in places.into_iter().zip(pages) {
+                    self.sources[place].archived =
+                        Some(self.open_archived(&self.sources[place], rows, deletions)?);
                 }
             }
             Err(error) => {

@@ -165,10 +165,9 @@ impl SegmentReader<'_> {
         self.each_chunk(series, |reader, at| reader.add(at, range, masked, columns))
     }
 
-    /// Whether it reads an archived object that lacks `series`: one that was downsampled before the cluster had an archive. To be called
-    /// with ascending series.
-    pub(crate) fn is_not_archived(&mut self, series: &SeriesKey) -> Result<bool, StorageError> {
-        Ok(matches!(self.rows, Rows::Archive(_)) && self.find(series)?.is_none())
+    /// Whether a page has `series`, or one with the same shortened key. To be called with ascending series.
+    pub(crate) fn finds(&mut self, series: &SeriesKey) -> Result<bool, StorageError> {
+        Ok(self.find(series)?.is_some())
     }
 
     /// Adds what is kept of `series` on the days of `range` at least, with the figure that is wanted, chunk after chunk. To be called as

@@ -14,7 +14,7 @@ use crate::exchange::hash::mix;
 use crate::exchange::snapshot::windows_on_disk;
 use crate::segments::keys::{KeptSegment, Scope, Segment, SegmentKey, Span, Window};
 
-/// What a node has on disk of one day of a shard.
+/// The state of one day of a shard on a node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DayState {
     /// Its first millisecond.
@@ -77,7 +77,7 @@ pub(crate) fn has_late_samples(day: &[Arc<Segment>], kept: &[KeptSegment]) -> bo
     day.iter().any(|segment| segment.is_thinned) && !is_compacted(day, kept)
 }
 
-/// Takes series out of downsampled segments. Returns the segments that change, and what is left of them.
+/// Takes series out of downsampled segments. Returns the segments that change, and their replacements.
 pub(crate) fn without_series(
     downsampled: &[Arc<Segment>],
     gone: &RoaringBitmap,

@@ -9,9 +9,9 @@
 //! * If times were changed since the merge, a day can have series of which only some are too old. It is merged again, which
 //!   parts them.
 //!
-//! * A day is downsampled only once a quorum of its replicas agrees on it. If there is an archive, raw samples go only once they were read
-//!   back from it (`exchange/verified.rs`). If disks get full, the archive can ask for days earlier.
-//! * A day that cannot be compacted, because it is damaged or too dense, keeps its raw samples for as long as anything of it is kept.
+//! * A day is downsampled only once a quorum of its replicas agrees on it. If there is an archive, raw samples are dropped only after they were read
+//!   back from it (`exchange/verified.rs`). If disks get full, archived days can be evicted early.
+//! * A day that cannot be compacted, because it is damaged or too dense, keeps its raw samples until all of its tiers have expired.
 //!
 //! One synced write to `meta` changes the rows; then reads see it, and then the files go, as in a merge. After a crash in between, the
 //! next start removes the files.
@@ -210,7 +210,7 @@ fn drop_of_shard(
                 }
                 unchecked.entry((shard.id, scope)).or_default();
             } else if expired < cutoffs.len() || !days::is_compacted(of_day, &kept) {
-                // A merge parts the series by their retention, and takes in the late samples that would otherwise end up in gaps.
+                // A compaction separates the series by their retention, and includes the late samples that would otherwise end up in gaps.
                 divided.extend((segment.span == longest).then_some((shard.id, scope)));
             } else if !is_archived() || !verified::is_agreed(store, shard.id, day, &segments) {
                 unchecked.insert((shard.id, day), true);
@@ -241,7 +241,7 @@ fn drop_of_shard(
     Ok((Some(change(store, Arc::clone(shard), replacement)), waiting))
 }
 
-/// Has appends into a day screened from now on, unless it has samples in memory, which a flush and a merge must take in first.
+/// Starts screening appends into a day. Fails if the day has samples in memory, which must be flushed and compacted first.
 fn close_for_appends(store: &Store, shard: &Shard, day: Scope) -> bool {
     let mut head = shard.head.lock();
     if head.touches(&day.range()) {

@@ -18,7 +18,7 @@ use crate::segments::keys::{Segment, SeriesKey, Tombstone, Window};
 use crate::segments::past;
 use crate::segments::tiers::Combined;
 
-/// The downsampled series of a shard's day, and what a compaction makes of them.
+/// The downsampled series of a shard's day, and their changes in a compaction.
 pub(crate) struct Fold<'a> {
     store: &'a Store,
     shard: &'a Shard,

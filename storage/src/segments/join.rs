@@ -98,6 +98,10 @@ impl Input {
 /// Joins what is kept of one span of time, if any is due. Without a time: where deleted samples are.
 pub(crate) fn join_one(store: &Store, now_ms: Option<i64>) -> Result<Step, StorageError> {
     let _only_one = store.merging.lock();
+    // Regular joins can wait until a restore is over.
+    let no_import =
+        if now_ms.is_some() { store.day_imports.try_write() } else { Some(store.day_imports.write()) };
+    let Some(_no_import) = no_import else { return Ok(Step::Idle) };
     let Some(job) = begin(store, now_ms)? else { return Ok(Step::Idle) };
     let numbers = job.number..job.number + job.ladders.len() as u64;
     let table = |number| LazyTable::new(&store.rocks, store.table_path(job.window, number), job.window);
@@ -149,7 +153,7 @@ fn begin(store: &Store, now_ms: Option<i64>) -> Result<Option<Job>, StorageError
     // A joined segment stands for all of its days, so each of them must be compacted first.
     for shard in &shards {
         let ((segments, tombstones), kept) = (shard.segments_and_tombstones(), shard.kept_segments());
-        // Deletions are exact in raw samples, and the next merge downsamples those again.
+        // Deletions are exact in raw samples, and the next compaction downsamples those again.
         let has_deletions = |day: &[Arc<Segment>]| {
             day.iter().any(|raw| {
                 !raw.is_thinned
@@ -237,15 +241,8 @@ fn join_shard(
                     .filter(|day| of.is_of(day) && has_series(day) && !rewritten.contains(&day.key));
                 let own: Vec<&Arc<Segment>> = own.collect();
                 reader.copy_chunks(&same[0].0, |chunk| {
-                    let first = parts.len();
                     let of_days = own.iter().map(|day| chunk.between(day.key.window.start(), day.end()));
-                    for part in of_days.filter(|part| !part.range.is_empty()) {
-                        match parts[first..].last_mut().filter(|before| before.range.end == part.range.start)
-                        {
-                            Some(before) => before.range.end = part.range.end,
-                            None => parts.push(part),
-                        }
-                    }
+                    parts.extend(of_days.filter(|part| !part.range.is_empty()));
                 })?;
             }
         }
@@ -255,7 +252,16 @@ fn join_shard(
         let writer = &mut writers[job.ladders.iter().position(|own| *own == ladder).unwrap_or(0)];
         // One long chunk is read faster than many short ones.
         let mut number = 0;
-        for (parts, of_histograms) in [(floats, false), (histograms, true)] {
+        for (mut parts, of_histograms) in [(floats, false), (histograms, true)] {
+            // Neighbours from one chunk are decoded together. A later compaction may have added a day between two of its days.
+            parts.dedup_by(|next, before| {
+                let continues =
+                    Arc::ptr_eq(&next.bytes, &before.bytes) && next.range.start == before.range.end;
+                if continues {
+                    before.range.end = next.range.end;
+                }
+                continues
+            });
             if !parts.is_empty() {
                 joined.join(&parts, of_histograms).ok_or_else(|| kept_chunks::damaged(store, shard.id))?;
                 number = writer.push_kept((same[0].0, number), same[0].1, &joined)?;

@@ -74,7 +74,7 @@ struct Input {
     shard: Arc<Shard>,
     segments: Vec<Arc<Segment>>,
     tombstones: Arc<Vec<Arc<Tombstone>>>,
-    /// In the merge of a day: its downsampled segments, into which late samples are folded.
+    /// In the compaction of a day: its downsampled segments, into which late samples are folded.
     downsampled: Vec<Arc<Segment>>,
 }
 

@@ -14,6 +14,7 @@
 //! Invariants: a segment's chunks ascend by series and part, the floats of a series before its histograms; the
 //! same series and samples make the same pages, whatever came before: pages end after 64 chunks or
 //! [`PAGE_SAMPLES_MAX`] samples, and by nothing else. (A histogram counts as many samples as it has numbers.) A reader looks for series that the segment's row names, so a shortened key is unambiguous.
+//! Days in the archive are read without such a row, so their pages have whole keys.
 //!
 //! There is no checksum in here: RocksDB's blocks have one.
 
@@ -63,6 +64,7 @@ pub(crate) struct PageWriter {
     values: Vec<u8>,
     /// The last series of the page before, in the same segment.
     before: Option<SeriesKey>,
+    has_whole_keys: bool,
 }
 
 /// The time vectors of earlier pages, encoded. The series of a scrape share their times, but they are far apart: neighbours have
@@ -133,6 +135,11 @@ impl PageWriter {
     /// `origin`: the window's start in milliseconds.
     pub(crate) fn new(origin: i64) -> Self {
         Self { origin, ..Self::default() }
+    }
+
+    /// A writer of pages in which a reader can look for any series, including those that are not there.
+    pub(crate) fn with_whole_keys(origin: i64) -> Self {
+        Self { has_whole_keys: true, ..Self::new(origin) }
     }
 
     /// Adds a chunk. A segment's chunks must ascend by series and part. May complete the page before it.
@@ -238,7 +245,8 @@ impl PageWriter {
             }
             let after = self.slots[at..].iter().map(|s| s.series).find(|series| *series != slot.series);
             let common = |other: Option<SeriesKey>| other.map_or(0, |other| slot.series.common(&other));
-            let needed = common(before).max(common(after.or(next))) + 1;
+            let distinct = common(before).max(common(after.or(next))) + 1;
+            let needed = if self.has_whole_keys { SeriesKey::BYTES } else { distinct };
             let shared = if at == 0 { 0 } else { common(before) };
             let own = &slot.series.0[shared..needed.min(SeriesKey::BYTES)];
             out.push(byte(shared));

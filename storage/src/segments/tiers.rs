@@ -49,7 +49,7 @@ fn chunks_of(kind: Kind, kept: &Kept) -> Vec<KeptChunk> {
 struct Tier {
     parts: Vec<ThinnedPart>,
     times: Vec<i64>,
-    /// How many samples were left out before each.
+    /// The number of omitted samples before each.
     counts: Vec<u32>,
 }
 
@@ -162,7 +162,7 @@ pub(crate) struct Downsampled {
     types: [Tiers; 2],
 }
 
-/// What is left of a series and day once raw samples are combined with its downsampled data.
+/// The result of combining the raw samples of a series and day with its downsampled data.
 #[derive(Debug)]
 pub(crate) enum Combined {
     /// Every sample is known.

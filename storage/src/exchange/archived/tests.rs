@@ -160,6 +160,50 @@ fn what_is_kept_of_a_day_comes_back_without_its_samples() {
     }
 }
 
+/// An engine with compacted days.
+fn with_days(dir: &Path, days: &[i64]) -> Engine {
+    let engine = open(dir);
+    days.iter().for_each(|day| append(&engine, day * 1440..(day + 1) * 1440));
+    engine.flush().expect("flushed");
+    engine.maintain(TimestampMs(5 * DAY)).expect("compacted");
+    engine
+}
+
+#[test]
+fn a_day_that_is_restored_during_a_join_gets_downsampled_data() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (whole, other) =
+        (with_days(&dir.path().join("whole"), &[0, 1, 2]), with_days(&dir.path().join("other"), &[0, 2]));
+    let ((rows, _), now) = (archive(&whole, (DAY, 2 * DAY)), TimestampMs(40 * DAY));
+    let pages = of_kind(&rows, ArchivedRow::Page).into_iter();
+    let mut pages = pages.inspect(|_| other.maintain(now).expect("maintained")).map(Ok);
+    let (day, names) = ((TimestampMs(DAY), TimestampMs(2 * DAY)), of_kind(&rows, ArchivedRow::Names));
+    other
+        .importer(SHARD, 0)
+        .expect("an importer")
+        .ingest_archived(day, &names, &mut pages)
+        .expect("restored");
+    [&whole, &other].iter().for_each(|engine| engine.maintain(now).expect("downsampled"));
+    assert!(other.days(SHARD).iter().all(|day| day.raw_windows.is_empty()));
+    assert!(select(&other, "a") == select(&whole, "a"));
+}
+
+#[test]
+fn a_day_that_is_added_between_joined_days_is_joined_in_its_place() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (engine, now) = (with_days(dir.path(), &[0, 2]), TimestampMs(40 * DAY));
+    engine.maintain(now).expect("joined");
+    append(&engine, 1440..2 * 1440);
+    engine.flush().expect("flushed");
+    engine.maintain(now).expect("downsampled");
+    let before = select(&engine, "a");
+    let (start, end) = (TimestampMs(0), TimestampMs(HOUR));
+    let selection = Selection { tenant: tenant("b"), matchers: Vec::new(), start, end, windows: None };
+    engine.delete_series(&selection).expect("deleted");
+    engine.clean_tombstones().expect("joined again");
+    assert!(select(&engine, "a") == before);
+}
+
 #[test]
 fn windows_are_archived_without_what_was_deleted() {
     let dir = tempfile::tempdir().expect("temporary directory");
@@ -202,6 +246,37 @@ fn damaged_rows_are_refused() {
         assert!(matches!(refused, Err(StorageError::Invalid { .. })), "{what}: {refused:?}");
     }
     assert!(select(&other, "a").is_empty());
+}
+
+#[test]
+fn the_rows_selected_for_a_series_name_it() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (engine, mut batch, mut keys) = (open(dir.path()), ShardBatch::new(tenant("a"), SHARD), Vec::new());
+    for number in 0..600 {
+        let labels = Labels::from_pairs([("__name__", "m"), ("number", &number.to_string())]).expect("valid");
+        let fingerprint = Fingerprint::of(&tenant("a"), labels.as_encoded());
+        keys.push(SeriesKey::new("m", fingerprint));
+        batch.push_series(fingerprint);
+        batch.push_sample(Sample { timestamp: TimestampMs(1), value: 1.0 });
+        batch.labels.push((number, labels));
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    runtime.block_on(engine.append(vec![Arc::new(batch)])).expect("appended");
+    let mut rows = Rows::new();
+    let put = |key: &[u8], value: &[u8]| {
+        rows.push((key.to_vec(), value.to_vec()));
+        Ok(())
+    };
+    engine.snapshot(SHARD).archive((TimestampMs(0), TimestampMs(DAY)), &[], put).expect("archived");
+    for key in keys {
+        let day = ArchivedDay { day: TimestampMs(0), series: vec![key] };
+        let selected = day.select(rows.iter().map(|(key, _)| key.as_slice()), true);
+        let selected: Rows = selected.into_iter().map(|at| rows[at].clone()).collect();
+        let names = of_kind(&selected, ArchivedRow::Names);
+        let named: Vec<_> = names.iter().flat_map(|row| read_names(row).expect("read")).collect();
+        assert!(named.iter().any(|name| name.key() == key));
+        assert!(named.len() < 300, "{} names are read for one series", named.len());
+    }
 }
 
 /// An archive in memory.
@@ -276,7 +351,7 @@ impl Archive for Shelf {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let of_day = |wanted: &ArchivedDay| {
             let rows = &self.days.lock()[&wanted.day].1.rows;
-            let selected = wanted.select(rows.iter().map(|(key, _)| key.as_slice()));
+            let selected = wanted.select(rows.iter().map(|(key, _)| key.as_slice()), false);
             selected.into_iter().map(|at| rows[at].clone()).collect()
         };
         self.answer(days.iter().map(of_day).collect())

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use saturn_model::{Fingerprint, Labels, Selection, SeriesColumns, TenantId};
 
-use super::{ArchivedRow, ArchivedSeries, damaged};
+use super::{ArchivedName, ArchivedRow, ArchivedSeries, damaged};
 use crate::engine::archive::StoredObject;
 use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
@@ -62,7 +62,7 @@ impl<'o> Source<'o> {
             let series = ExportChunk::from_bytes(row)?.series.into_iter();
             downsampled.extend(series.map(|series| (key_of(&series.tenant, &series.columns.labels), series)));
         }
-        let next_raw = raw.names().first().map(|name| key_of(&name.tenant, &name.labels));
+        let next_raw = raw.names().first().map(ArchivedName::key);
         Ok(Self { raw, downsampled, deletions: &object.deletions, next_raw })
     }
 
@@ -77,7 +77,7 @@ impl<'o> Source<'o> {
             let mut columns = SeriesColumns::default();
             let at = self.raw.read(&mut columns)?.ok_or_else(|| damaged("a series"))?;
             let names = self.raw.names();
-            self.next_raw = names.get(at + 1).map(|name| key_of(&name.tenant, &name.labels));
+            self.next_raw = names.get(at + 1).map(ArchivedName::key);
             if self.next_raw.is_some_and(|next| next <= key) {
                 return Err(damaged("its series in their order"));
             }
