@@ -72,9 +72,9 @@ struct Progress {
     done_ms: Option<i64>,
     /// Objects to make, by shard.
     waiting: HashMap<ShardId, usize>,
-    /// What the last round left undone, and how many rounds in a row have left something.
+    /// The objects that the last round left pending, and the number of consecutive rounds that left some.
     pending: (Vec<PendingObjectReport>, u32),
-    /// Whether the next round replaces lost objects by what the nodes have.
+    /// Whether the next round replaces lost objects with the nodes' samples.
     accepts_loss: bool,
     restore: Option<RestoreReport>,
     /// When this node asked for an early release last.
@@ -149,7 +149,7 @@ impl Archiving {
         }
     }
 
-    /// Takes over what the groups of this node's shards know.
+    /// Reloads the archive index of each shard on this node.
     fn refresh(&self, serving: &Serving) {
         let cluster = &serving.cluster;
         let Ok(held) = cluster.held_shards() else { return };
@@ -222,6 +222,9 @@ impl Archiving {
         if leads.is_empty() {
             return Ok(Vec::new());
         }
+        if leads.iter().any(|lead| restore::is_drill(serving, lead.shard)) {
+            bail!("this cluster was restored with --read-only, so it does not write to the archive");
+        }
         self.check_owner(serving.cluster.settings()?.cluster).await?;
         self.view.resume();
         let (mut pending, mut failure) = (Vec::new(), None);
@@ -285,7 +288,7 @@ impl Archiving {
         }
     }
 
-    /// Begins a round now. `accepts_loss`: it replaces lost objects by what the nodes have.
+    /// Begins a round now. `accepts_loss`: it replaces lost objects with the nodes' samples.
     pub(crate) fn hurry(&self, accepts_loss: bool) {
         let mut progress = self.progress.lock();
         if accepts_loss {

@@ -22,13 +22,15 @@ use crate::life::Serving;
 
 /// The row with the token of the last order that has changed a group's rows.
 const RESTORED: &str = "archive/restored";
+/// The prefix of that token after a read-only restore.
+const DRILL: &str = "drill";
 /// Bytes of rows that are written at once.
 const ROWS_BYTES: usize = 512 << 10;
 /// How long the leaders of all shards may take to write their rows.
 const ROWS_WITHIN: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// What an operator asks for.
+/// The options of a restore.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wish {
     /// As of when; `None`: the latest.
@@ -41,12 +43,12 @@ pub(crate) struct Wish {
     pub(crate) with_settings: bool,
 }
 
-/// What a restore does with the rows of the shards' Raft groups.
+/// How a restore treats the rows of the shards' Raft groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum RowsAction {
     /// A new cluster gets all of them, with the index of the archive.
     TakeOver,
-    /// The same without notification settings, so that a drill pages nobody.
+    /// The same without notification settings, so that a drill sends no notifications.
     Drill,
     /// All but the index are replaced.
     Replace,
@@ -169,7 +171,7 @@ impl Archiving {
         serde_json::from_slice(&std::fs::read(&self.restore_file).ok()?).ok()
     }
 
-    /// Stores the progress, and has queries warn of what is missing.
+    /// Stores the progress, and makes queries warn about the missing time range.
     fn note_progress(&self, serving: &Serving, unfinished: &Unfinished) -> Result<()> {
         if unfinished.order.is_needed {
             serving.cluster.note_restoring(TimestampMs(unfinished.done_from_ms.min(self.clock.now_ms())));
@@ -297,12 +299,13 @@ impl Archiving {
         (at_ms, (action, token)): (Option<i64>, (RowsAction, &str)),
         shards: &[ShardId],
     ) -> Result<()> {
+        let mark = if action == RowsAction::Drill { format!("{DRILL} {token}") } else { token.to_owned() };
         let has_rows = |shard: ShardId| {
             let rows = serving.cluster.rows(shard, RESTORED).unwrap_or_default();
             // A group is taken over once, whatever happened to it afterwards.
             let was_taken_over =
-                action == RowsAction::TakeOver && rows.iter().any(|(_, value)| !value.starts_with(b"drill"));
-            was_taken_over || rows.iter().any(|(_, value)| value.ends_with(token.as_bytes()))
+                action == RowsAction::TakeOver && !rows.is_empty() && !is_drill(serving, shard);
+            was_taken_over || rows.iter().any(|(_, value)| value == mark.as_bytes())
         };
         let mut missing: BTreeSet<ShardId> = shards.iter().copied().collect();
         loop {
@@ -313,9 +316,7 @@ impl Archiving {
                 .filter(|lead| missing.contains(&lead.shard) && !has_rows(lead.shard))
             {
                 let mut rows = self.rows_to_write(serving, lead.shard, (at_ms, action)).await?;
-                let value =
-                    if action == RowsAction::Drill { format!("drill {token}") } else { token.to_owned() };
-                rows.push(StateRow { key: RESTORED.into(), value: Some(value.into()) });
+                rows.push(StateRow { key: RESTORED.into(), value: Some(mark.clone().into()) });
                 write_in_parts(serving, lead, rows).await?;
                 self.rows_restored.get().iter().for_each(|hook| hook(lead.shard));
             }
@@ -368,6 +369,12 @@ impl Archiving {
         }
         Ok(rows)
     }
+}
+
+/// Whether the last restore of a shard was read-only.
+pub(super) fn is_drill(serving: &Serving, shard: ShardId) -> bool {
+    let rows = serving.cluster.rows(shard, RESTORED).unwrap_or_default();
+    rows.iter().any(|(_, token)| token.starts_with(DRILL.as_bytes()))
 }
 
 async fn write_in_parts(serving: &Serving, lead: Lead, rows: Vec<StateRow>) -> Result<()> {
