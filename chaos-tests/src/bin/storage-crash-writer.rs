@@ -15,6 +15,13 @@ use saturn_chaos_tests::crash::{BATCH, CrashSample, Said, WRITERS, clock, crash_
 use saturn_model::{Sample, ShardBatch, ShardId, TimestampMs};
 use saturn_storage::{Engine, ExportScope, StepHook};
 
+/// Samples that a writer may send during one round of maintenance. Without a limit, its deletions could keep the round's compactions busy
+/// for ever, and retention would not run again.
+const SAMPLES_PER_ROUND: u64 = 80 * BATCH;
+
+/// The rounds of maintenance that have begun.
+static ROUNDS: AtomicU64 = AtomicU64::new(0);
+
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let dir = args.first().context("want a folder")?;
@@ -70,8 +77,15 @@ fn run(dir: &Path, from: &[u64], stop: Option<(String, u32)>) -> Result<()> {
 
 fn write(engine: &Engine, writer: u32, from: u64, sent: &AtomicU64) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    let mut number = from;
+    let (mut number, mut round, mut round_from) = (from, 0, from);
     loop {
+        let current = ROUNDS.load(Ordering::Acquire);
+        if current != round {
+            (round, round_from) = (current, number);
+        } else if number - round_from >= SAMPLES_PER_ROUND {
+            std::thread::sleep(Duration::from_millis(2));
+            continue;
+        }
         let next = number + BATCH;
         say(&Said::Sending(writer, next));
         if (number / BATCH) % 16 == 7 {
@@ -135,6 +149,7 @@ fn batches(writer: u32, numbers: std::ops::Range<u64>) -> Vec<Arc<ShardBatch>> {
 
 fn maintain(engine: &Engine, sent: &[AtomicU64]) -> Result<()> {
     loop {
+        ROUNDS.fetch_add(1, Ordering::Release);
         std::thread::sleep(Duration::from_millis(60));
         engine.flush()?;
         let slowest = sent.iter().map(|sent| sent.load(Ordering::Acquire)).min().unwrap_or(0);
