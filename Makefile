@@ -122,7 +122,7 @@ archive-faults: build ## an archive that is slow, then gone, and a cluster that 
 	$(FAULTS) archive docs/reliability.md
 
 .PHONY: archive-s3
-archive-s3: test-deps test-binaries ## the archive tests against SeaweedFS instead of a mock; needs `weed` in the PATH
+archive-s3: test-deps test-binaries ## the archive tests against SeaweedFS instead of a mock or a folder; needs `weed` in the PATH
 	SATURN_TEST_SEAWEEDFS=1 cargo nextest run --locked --workspace -E 'binary_id(saturn-chaos-tests::it) and test(/^archive::/)'
 
 SEQUENCES ?= 2000

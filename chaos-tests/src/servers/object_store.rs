@@ -4,10 +4,14 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use serde_json::json;
 
 use crate::hosts::ports::free_ports;
 use crate::servers::peers::{peer_binary, wait_ready};
 use crate::servers::process::{Process, Signal};
+
+/// The access key, and its secret.
+const KEY: &str = "tests";
 
 /// A server with one bucket. What is in it is gone with the server.
 #[derive(Debug)]
@@ -20,9 +24,14 @@ impl ObjectStore {
     /// The name of the bucket.
     pub const BUCKET: &str = "saturn-tests";
 
-    /// Starts the server and makes the bucket. Its log goes to `folder`. `SATURN_TEST_SEAWEEDFS` selects SeaweedFS instead of the mock.
+    /// Whether `SATURN_TEST_SEAWEEDFS` selects SeaweedFS instead of the mock.
+    pub fn wants_seaweedfs() -> bool {
+        std::env::var_os("SATURN_TEST_SEAWEEDFS").is_some()
+    }
+
+    /// Starts the server and makes the bucket. Its log goes to `folder`.
     pub async fn start(folder: &Path) -> Result<Self> {
-        if std::env::var_os("SATURN_TEST_SEAWEEDFS").is_some() {
+        if Self::wants_seaweedfs() {
             return Self::start_seaweedfs(folder).await;
         }
         let binary = peer_binary("moto_server", "moto[server], from PyPI")?;
@@ -38,8 +47,13 @@ impl ObjectStore {
         let mut command = Command::new(peer_binary("weed", "seaweedfs, from conda-forge")?);
         command.args(["server", "-s3", "-ip=127.0.0.1", "-s3.port.iceberg=0", "-master.telemetry=false"]);
         command.args(["-master.volumeSizeLimitMB=256", "-volume.max=32", "-dir"]).arg(folder);
-        let users = r#"{"identities":[{"name":"anonymous","actions":["Admin","Read","Write","List"]}]}"#;
-        std::fs::write(folder.join("users.json"), users)?;
+        let (actions, key) =
+            (["Admin", "Read", "Write", "List"], json!({"accessKey": KEY, "secretKey": KEY}));
+        let users = json!({"identities": [
+            {"name": "anonymous", "actions": actions},
+            {"name": "saturn", "actions": actions, "credentials": [key]},
+        ]});
+        std::fs::write(folder.join("users.json"), users.to_string())?;
         command.arg("-s3.config=users.json");
         let ports = free_ports(8);
         for (part, ports) in ["s3", "master", "volume", "filer"].into_iter().zip(ports.chunks(2)) {
@@ -68,8 +82,8 @@ impl ObjectStore {
             ("AWS_ENDPOINT", endpoint.as_str()),
             ("AWS_ALLOW_HTTP", "true"),
             ("AWS_REGION", "us-east-1"),
-            ("AWS_ACCESS_KEY_ID", "tests"),
-            ("AWS_SECRET_ACCESS_KEY", "tests"),
+            ("AWS_ACCESS_KEY_ID", KEY),
+            ("AWS_SECRET_ACCESS_KEY", KEY),
         ];
         all.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec()
     }

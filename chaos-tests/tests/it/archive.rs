@@ -1,6 +1,7 @@
 //! The archive: old samples are read there, and a lost cluster comes back from it.
 
 mod backup;
+mod bucket;
 mod restores;
 mod steps;
 

@@ -1,23 +1,23 @@
 //! Restores that are drills, that meet damaged objects, or that follow a recovery.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually};
 
+use super::bucket::Bucket;
 use super::{DAY, DAYS, INTERVALS, JOBS, archived, fill, first_day};
 
 const WITHIN: Duration = Duration::from_secs(90);
 
-async fn start(nodes: usize, bucket: &Path) -> Result<Cluster> {
+async fn start(nodes: usize, bucket: &Bucket) -> Result<Cluster> {
     let flags = ["--web.enable-admin-api", "--cluster.shards=2", "--archive.release-above=100"];
     let extra_args =
-        flags.map(str::to_owned).into_iter().chain([format!("--archive.url={}", bucket.display())]).collect();
+        flags.map(str::to_owned).into_iter().chain([format!("--archive.url={}", bucket.url())]).collect();
     let mut cluster = Cluster::start_with(ClusterOptions {
         nodes,
         extra_args,
+        environment: bucket.environment(),
         intervals: INTERVALS.into(),
         ..ClusterOptions::default()
     })
@@ -34,48 +34,38 @@ async fn count(cluster: &Cluster) -> Result<u64> {
     Ok(if answer.is_empty() { 0 } else { answer.single()?.parse()? })
 }
 
-fn contents(folder: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
-    let mut files = BTreeMap::new();
-    for entry in std::fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            files.extend(contents(&path)?);
-        } else {
-            files.insert(path.clone(), std::fs::read(path)?);
-        }
-    }
-    Ok(files)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drill_changes_nothing_in_the_archive_and_names_damaged_objects() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let bucket = folder.path().join("bucket");
+    let bucket = Bucket::new().await?;
     let production = start(1, &bucket).await?;
     let samples = fill(&production.endpoint(0, "old")).await?;
     archived(&production, 0, samples).await?;
-    // Restoring what the cluster has changes no count.
+    // Restoring samples that the cluster already has changes no count.
     production.saturnctl(0, &["archive", "restore", "--yes"])?;
     ensure!(count(&production).await? == samples);
     production.finish().await?;
 
-    let before = contents(&bucket)?;
+    let before = bucket.contents().await?;
     let drill = start(1, &bucket).await?;
     drill.saturnctl(0, &["archive", "restore", "--yes", "--read-only"])?;
     ensure!(count(&drill).await? == samples);
+    eventually("the drill says why it archives nothing", WITHIN, async || {
+        Ok(format!("{:?}", drill.saturnctl(0, &["archive", "save"]))
+            .contains("with --read-only")
+            .then_some(()))
+    })
+    .await?;
     drill.finish().await?;
-    ensure!(contents(&bucket)? == before, "the drill has written to the archive");
+    ensure!(bucket.contents().await? == before, "the drill has written to the archive");
 
     // All objects of the first day are cut short, or replaced by a file of another program.
     let day = jiff::Timestamp::from_millisecond(first_day())?.strftime("day/%F").to_string();
-    let of_day = before.iter().filter(|(path, _)| path.to_string_lossy().contains(&day));
-    for (number, (path, bytes)) in of_day.enumerate() {
-        std::fs::write(
-            path,
-            if number % 2 == 0 { &bytes[..bytes.len() / 2] } else { b"PAR1 and no object of Saturn" },
-        )?;
+    for (number, (name, bytes)) in before.iter().filter(|(name, _)| name.contains(&day)).enumerate() {
+        let damaged =
+            if number % 2 == 0 { &bytes[..bytes.len() / 2] } else { b"PAR1 and no object of Saturn" };
+        bucket.overwrite(name, damaged).await?;
     }
-    let (damaged, drill) = (contents(&bucket)?, start(1, &bucket).await?);
+    let (damaged, drill) = (bucket.contents().await?, start(1, &bucket).await?);
     let failed = drill
         .saturnctl(0, &["archive", "restore", "--yes", "--read-only"])
         .err()
@@ -91,14 +81,13 @@ async fn a_drill_changes_nothing_in_the_archive_and_names_damaged_objects() -> R
         "the other days are restored: {answer:?}"
     );
     drill.finish().await?;
-    ensure!(contents(&bucket)? == damaged);
+    ensure!(bucket.contents().await? == damaged);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovered_cluster_gets_what_was_archived_while_its_last_node_was_down() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let bucket = folder.path().join("bucket");
+    let bucket = Bucket::new().await?;
     let mut cluster = start(3, &bucket).await?;
     cluster.saturnctl(0, &["archive", "save"])?;
     cluster.kill9(0)?;
@@ -118,7 +107,7 @@ async fn a_recovered_cluster_gets_what_was_archived_while_its_last_node_was_down
     cluster.saturnctl(0, &["archive", "restore", "--yes"])?;
     ensure!(count(&cluster).await? == samples);
     archived(&cluster, 0, samples).await?;
-    let text = cluster.saturnctl(0, &["archive", "verify", &bucket.display().to_string()])?;
+    let text = cluster.saturnctl(0, &["archive", "verify", &bucket.url()])?;
     ensure!(text.contains(&format!("{samples} samples")) && text.contains("everything is intact"), "{text}");
     cluster.finish().await
 }

@@ -7,22 +7,24 @@ use anyhow::{Result, ensure};
 use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually, peer_binary};
 use saturn_ring::steps::ARCHIVE_STEPS;
 
+use super::bucket::Bucket;
 use super::{DAY, DAYS, INTERVALS, JOBS, archived, fill, first_day, key_file};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let (bucket, key) = (folder.path().join("bucket").display().to_string(), key_file(folder.path())?);
+    let (bucket, key) = (Bucket::new().await?, key_file(folder.path())?);
     let extra_args = vec![
         "--web.enable-admin-api".to_owned(),
         "--cluster.shards=8".to_owned(),
         "--archive.release-above=0".to_owned(),
-        format!("--archive.url={bucket}"),
+        format!("--archive.url={}", bucket.url()),
         format!("--archive.key-file={key}"),
     ];
     let mut cluster = Cluster::start_with(ClusterOptions {
         nodes: 1,
         extra_args,
+        environment: bucket.environment(),
         intervals: INTERVALS.into(),
         ..ClusterOptions::default()
     })
@@ -39,7 +41,7 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
         cluster.restart(0).await?;
     }
     archived(&cluster, 0, samples).await?;
-    let text = cluster.saturnctl(0, &["archive", "verify", &bucket, "--archive-key-file", &key])?;
+    let text = cluster.saturnctl(0, &["archive", "verify", &bucket.url(), "--archive-key-file", &key])?;
     ensure!(text.contains(&format!("{samples} samples")) && text.contains("everything is intact"), "{text}");
 
     // Its disk counts as full, so the first day goes early. All that follows reads it in the archive.
@@ -51,7 +53,8 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
     .await?;
 
     // As many as PromQL counts, and the same in a file of samples.
-    let tables = format!("{bucket}/open/*/*/*.parquet");
+    bucket.download("open/", folder.path()).await?;
+    let tables = format!("{}/open/*/*/*.parquet", folder.path().display());
     let hours = duckdb(&format!(
         "select sum(count)::bigint, max(max)::bigint, count(distinct labels) from '{tables}'"
     ))?;
