@@ -22,7 +22,7 @@ use crate::metadata::raft::reseed::reseed;
 use crate::shards::deletions;
 use crate::stage::LocalNode;
 
-/// What the coordinating node asks of each node.
+/// A request of the coordinating node to each node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum RecoveryStep {
     /// Only report the state.

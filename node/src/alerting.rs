@@ -101,7 +101,7 @@ impl Alerting {
     pub(crate) async fn run(self: Arc<Self>, questions: mpsc::Receiver<Question>) {
         if let Some(archiving) = &self.archiving {
             let alerting = Arc::downgrade(&self);
-            // Whoever works with the shard reads its rows again.
+            // Reload the shard's rules after the restore.
             archiving.on_rows_restored(move |shard| {
                 alerting.upgrade().iter().for_each(|alerting| alerting.owned.leave(shard))
             });

@@ -274,7 +274,7 @@ pub struct RecoveryReport {
     pub replication_factor: u8,
     /// The replication factor of the former cluster.
     pub former_replication_factor: u8,
-    /// What is or may be missing in the new cluster, in words.
+    /// Descriptions of the data that is or may be missing in the new cluster.
     pub losses: Vec<String>,
 }
 

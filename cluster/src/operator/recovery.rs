@@ -19,7 +19,7 @@ use crate::recovery::{NodeState, RecoveryStep};
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Cluster {
-    /// Says what a recovery would do. Changes nothing.
+    /// Returns the plan of a recovery. Changes nothing.
     ///
     /// # Errors
     /// If the cluster has its majority, or a node that is up does not answer.
@@ -136,7 +136,7 @@ async fn ask(authority: &Authority, node: &NodeId, step: &RecoveryStep) -> anyho
     Ok(serde_json::from_slice(&reply.into_inner().state)?)
 }
 
-/// What is or may be missing in the new cluster.
+/// The data that is or may be missing in the new cluster.
 fn losses(recovery: &Recovery, states: &[NodeState]) -> Vec<String> {
     let (lost, shards) = (recovery.lost_shards.len(), recovery.placement.shard_count());
     let mut losses = Vec::new();

@@ -1,4 +1,4 @@
-//! What downsampling and the archive ask of the other replicas of a shard: that a quorum has the same samples.
+//! Checks that a quorum of a shard's replicas has the same samples, before downsampling or an upload.
 //!
 //! Every acknowledged sample is on a quorum. So a node that has all samples of some quorum has every acknowledged one, also while a minority
 //! of the replicas is down.
@@ -94,7 +94,7 @@ impl Cluster {
         Ok(quorum)
     }
 
-    /// Succeeds if a quorum with this node has the same samples of a day. Otherwise it copies what this node lacks, for the next time.
+    /// Succeeds if a quorum with this node has the same samples of a day. Otherwise it copies the missing samples for the next attempt.
     async fn agree(&self, shard: ShardId, day: TimestampMs) -> anyhow::Result<()> {
         let (transfers, mut quorum) = (self.serving()?.mover.transfers(), self.quorum(shard)?);
         let wanted = Windows::only_days(vec![day]);

@@ -1,6 +1,6 @@
 //! How far this node has compared each shard with each of its other replicas.
 //!
-//! A marker stands for a moment in the other node's storage, which can list the windows that have changed since. So a node that was away
+//! A marker stands for a moment in the other node's storage, which can list the windows that have changed since. So a node that was down
 //! compares everything that it may have missed, however old the samples, and nothing else. The markers are kept in `repair.json`.
 
 use std::collections::BTreeMap;
@@ -46,7 +46,7 @@ impl Markers {
         markers
     }
 
-    /// The marker to ask with. `None`: nothing counts as changed.
+    /// The marker for the next request. `None`: nothing counts as changed.
     pub(crate) fn get(&self, shard: ShardId, node: &NodeId) -> Option<u64> {
         let file = self.file.lock();
         let known = file.markers.get(node.as_str()).and_then(|shards| shards.get(&shard.0)).copied();

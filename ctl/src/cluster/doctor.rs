@@ -61,7 +61,7 @@ pub(crate) async fn run(api: &Api, output: Output) -> anyhow::Result<Exit> {
     Ok(if is_broken { Exit::Problem } else { Exit::Success })
 }
 
-/// What a node reports of the archive: lost objects, failed uploads, and a restore that is not done.
+/// Findings about a node's archiving: lost objects, failed uploads, and a restore that is not done.
 fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
     let verdict =
         if node.pending.iter().any(|object| object.is_loss) { Verdict::Fail } else { Verdict::Warn };

@@ -51,7 +51,7 @@ pub(super) enum Ask {
     Lead(u16),
     /// Any node: what it does for the archive; whether it shall bring that up to date now.
     Archive(bool),
-    /// Any node: to archive now, and to replace lost objects by what the nodes have.
+    /// Any node: to archive now, and to replace lost objects with the nodes' samples.
     AcceptArchiveLoss,
     /// Any node: to restore its shards from the archive.
     Restore(Order),
@@ -70,7 +70,7 @@ pub(crate) fn about_archive(is_wanted: bool) -> Bytes {
     Ask::Archive(is_wanted).json()
 }
 
-/// Asks any node to archive now, and to replace lost objects by what the nodes have.
+/// Asks any node to archive now, and to replace lost objects with the nodes' samples.
 pub(crate) fn accept_archive_loss() -> Bytes {
     Ask::AcceptArchiveLoss.json()
 }

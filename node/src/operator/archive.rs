@@ -28,7 +28,7 @@ pub(crate) async fn status(State(operator): State<Operator>) -> Result<Response,
 }
 
 /// `POST /api/v1/admin/archive/save`: brings the archive up to date. The answer does not wait for that. With `accept_loss`, objects that
-/// the store has lost are replaced by what the nodes have.
+/// the store has lost are replaced with the nodes' samples.
 pub(crate) async fn save(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
     let accepts_loss = params.get("accept_loss") == Some("true");
     report(

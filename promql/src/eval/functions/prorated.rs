@@ -158,7 +158,7 @@ pub(crate) fn of_floats(function: FunctionId, window: Window<'_>, requested: Req
     }
 }
 
-/// Scales what a [`Fitting::Prorated`] function made of the native histograms of whole periods.
+/// Scales the result of a [`Fitting::Prorated`] function over the native histograms of whole periods.
 pub(crate) fn of_histograms(
     function: FunctionId,
     window: Window<'_>,
