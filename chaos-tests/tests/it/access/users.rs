@@ -232,3 +232,27 @@ pub(super) fn saturnctl(node: &Node, args: &[&str]) -> Result<String> {
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }
+
+#[tokio::test]
+async fn saturnctl_waits_for_a_slow_tls_handshake() -> Result<()> {
+    let node = Node::start("").await?;
+    let client = node.client(None)?;
+    eventually("the node is ready", LIMIT, async || {
+        Ok((status(client.get(node.url("/-/ready"))).await? == 200).then_some(()))
+    })
+    .await?;
+
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let (address, target) = (proxy.local_addr()?, node.cluster.http_address(0).to_string());
+    tokio::spawn(async move {
+        let (mut client, _) = proxy.accept().await?;
+        tokio::time::sleep(Duration::from_millis(3200)).await;
+        let mut server = tokio::net::TcpStream::connect(target).await?;
+        tokio::io::copy_bidirectional(&mut client, &mut server).await
+    });
+    let mut command = tokio::process::Command::new(&node.cluster.binaries().saturnctl);
+    command.args(["--address", &format!("https://{address}"), "--ca-file"]).arg(node.folder.join("ca.pem"));
+    let output = command.args(["query", "instant", "1"]).output().await?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    node.finish().await
+}
