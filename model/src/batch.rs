@@ -1,8 +1,8 @@
-//! The unit of writing: the samples of one tenant for one shard, column by column.
+//! Write batches: the samples of one tenant for one shard, in columns.
 //!
-//! The gateway builds a batch once. The requests to all three replicas share it, and storage appends it as it is.
-//! Labels are normally not part of it: a replica that does not know a fingerprint asks for the labels of just
-//! that series (`docs/data-format.md`, "append batch").
+//! The node that receives a write builds each batch once. The requests to all three replicas share it, and
+//! storage appends it unchanged. A batch normally carries no labels: a replica that does not know a
+//! fingerprint requests the labels of only that series (`docs/data-format.md`, "append batch").
 
 use std::sync::Arc;
 
@@ -15,21 +15,21 @@ use crate::{
 /// each series; within a series samples may come in any order.
 #[derive(Clone, Debug)]
 pub struct ShardBatch {
-    /// Whose samples these are.
+    /// The tenant that owns the samples.
     pub tenant: TenantId,
     /// The shard that every fingerprint of the batch belongs to.
     pub shard: ShardId,
-    /// One per series.
+    /// The fingerprint of each series.
     pub fingerprints: Vec<Fingerprint>,
-    /// One per series: how many samples it has in this batch.
+    /// The number of float samples of each series in this batch.
     pub sample_counts: Vec<u32>,
-    /// All samples' times in milliseconds, series after series.
+    /// Timestamps of all float samples in milliseconds, grouped by series.
     pub timestamps: Vec<i64>,
-    /// All samples' values, parallel to `timestamps`.
+    /// Values of all float samples, parallel to `timestamps`.
     pub values: Vec<f64>,
     /// The samples that are native histograms.
     pub histograms: BatchHistograms,
-    /// Exemplars, each with the index of its series: ascending, several of one series next to each other.
+    /// Exemplars, each with the index of its series. Sorted by index, so those of one series are adjacent.
     pub exemplars: Vec<(u32, Exemplar)>,
     /// Metadata of metrics that belong to the shard (see [`ShardBatch::fingerprint_of_metric`]).
     pub metadata: Vec<MetricMetadata>,
@@ -38,19 +38,19 @@ pub struct ShardBatch {
     pub labels: Vec<(u32, Labels)>,
 }
 
-/// The native histograms of a batch, in columns of their own, as few series have any.
+/// The native histograms of a batch. They have separate columns because few series have any.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BatchHistograms {
-    /// Index of each series that has histograms, ascending, and how many of the concatenated ones are its own.
+    /// The index of each series that has histograms, ascending, and its number of histograms.
     pub series: Vec<(u32, u32)>,
-    /// All histograms' times in milliseconds, series after series; within a series in any order.
+    /// Timestamps of all histograms in milliseconds, grouped by series and in any order within a series.
     pub timestamps: Vec<i64>,
     /// Parallel to `timestamps`.
     pub values: Vec<Arc<Histogram>>,
 }
 
 impl BatchHistograms {
-    /// Adds a histogram of the series at `index`, which is not below any that was added to before.
+    /// Adds a histogram to the series at `index`, which must not be below the index of any earlier call.
     pub fn push(&mut self, index: u32, timestamp: TimestampMs, histogram: Arc<Histogram>) {
         match self.series.last_mut() {
             Some((last, count)) if *last == index => *count += 1,
@@ -60,7 +60,7 @@ impl BatchHistograms {
         self.values.push(histogram);
     }
 
-    /// The series that have histograms, in order: index, times, histograms.
+    /// Iterates over the series that have histograms, in order: index, timestamps, histograms.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &[i64], &[Arc<Histogram>])> {
         let mut at = 0;
         self.series.iter().map(move |(index, count)| {
@@ -70,17 +70,17 @@ impl BatchHistograms {
         })
     }
 
-    /// How many histograms there are.
+    /// The number of histograms.
     pub fn len(&self) -> usize {
         self.timestamps.len()
     }
 
-    /// Whether there are none.
+    /// Whether the batch has no histograms.
     pub fn is_empty(&self) -> bool {
         self.timestamps.is_empty()
     }
 
-    /// Roughly how many bytes they take.
+    /// Approximate size of the histograms in bytes.
     pub fn size_bytes(&self) -> usize {
         self.values.iter().map(|histogram| histogram.size_bytes()).sum()
     }
@@ -119,7 +119,7 @@ impl ShardBatch {
         Fingerprint::of(tenant, &encoded)
     }
 
-    /// Makes room for so many more series of one sample each.
+    /// Reserves capacity for `series` more series with one sample each.
     pub fn reserve(&mut self, series: usize) {
         self.fingerprints.reserve(series);
         self.sample_counts.reserve(series);
@@ -165,40 +165,40 @@ impl ShardBatch {
         u32::try_from(last).expect("a batch has fewer than 2^32 series")
     }
 
-    /// How many series the batch holds.
+    /// The number of series in the batch.
     pub fn series_count(&self) -> usize {
         self.fingerprints.len()
     }
 
-    /// The time of the earliest sample.
+    /// The timestamp of the earliest sample.
     pub fn earliest_ms(&self) -> Option<i64> {
         self.timestamps.iter().chain(&self.histograms.timestamps).min().copied()
     }
 
-    /// How many samples the batch holds, of both kinds.
+    /// The number of samples in the batch, floats and histograms together.
     pub fn sample_count(&self) -> usize {
         self.timestamps.len() + self.histograms.len()
     }
 
-    /// How many samples the series at these indexes have, of both kinds.
+    /// The number of samples of the series at these indexes, floats and histograms together.
     pub fn samples_of(&self, series: &[u32]) -> usize {
         let floats = series.iter().filter_map(|index| self.sample_counts.get(*index as usize));
         let histograms = self.histograms.series.iter().filter(|(index, _)| series.contains(index));
         floats.chain(histograms.map(|(_, count)| count)).map(|count| *count as usize).sum()
     }
 
-    /// Whether it has exemplars or metadata.
+    /// Whether the batch has exemplars or metadata.
     pub fn has_notes(&self) -> bool {
         !self.exemplars.is_empty() || !self.metadata.is_empty()
     }
 
-    /// Roughly how many bytes its exemplars and its metadata take.
+    /// Approximate size of the exemplars and metadata in bytes.
     pub fn notes_bytes(&self) -> usize {
         let exemplars: usize = self.exemplars.iter().map(|(_, exemplar)| exemplar.size_bytes()).sum();
         exemplars + self.metadata.iter().map(MetricMetadata::size_bytes).sum::<usize>()
     }
 
-    /// The series in order: index, fingerprint, times and values of the floats.
+    /// Iterates over the series in order: index, fingerprint, and the timestamps and values of the floats.
     pub fn series(&self) -> impl Iterator<Item = (usize, Fingerprint, &[i64], &[f64])> {
         let mut at = 0;
         self.fingerprints.iter().zip(&self.sample_counts).enumerate().map(
@@ -210,8 +210,8 @@ impl ShardBatch {
         )
     }
 
-    /// The part of the batch that holds the series at `indexes` (ascending), with `labels_of` each of them, and
-    /// without metadata.
+    /// Returns a batch with only the series at `indexes` (ascending) and without metadata. Each series
+    /// carries the labels that `labels_of` returns for it.
     pub fn subset_with_labels(&self, indexes: &[u32], mut labels_of: impl FnMut(u32) -> Labels) -> Self {
         let mut subset = Self::new(self.tenant.clone(), self.shard);
         let mut wanted = indexes.iter().copied().peekable();
@@ -242,7 +242,7 @@ impl ShardBatch {
         subset
     }
 
-    /// Whether the columns fit each other: counts add up, labels point at series in ascending order.
+    /// Whether the columns are consistent: the counts add up, and labels refer to series in ascending order.
     pub fn is_consistent(&self) -> bool {
         let counted: u64 = self.sample_counts.iter().map(|n| u64::from(*n)).sum();
         let series = self.fingerprints.len();

@@ -1,9 +1,9 @@
-//! The number of series per label of a tenant: what one node counts, and how the counts of several nodes are
-//! added up.
+//! Cardinality statistics: a tenant's series counts per label on one node, and the merging of several nodes'
+//! counts.
 //!
-//! Only one node counts each series, so these numbers add up. A label's value may occur on several nodes. The
-//! number of different values is exact if one node counted all of them or if there are few; otherwise it is
-//! estimated from the smallest of their hashes ([`Distinct`]).
+//! Exactly one node counts each series, so series counts can be summed. A label value, however, may occur on
+//! several nodes. The number of distinct values is exact if one node counted all of them or if there are few;
+//! otherwise it is estimated from their smallest hashes ([`DistinctCounter`]).
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -12,74 +12,76 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{Matcher, TimestampMs};
 
-/// Hashes that a [`Distinct`] keeps: the estimate's standard error is 1/sqrt of it, 3 %.
+/// Number of hashes that a [`DistinctCounter`] keeps. The standard error of the estimate is 1/sqrt of this
+/// number, 3 %.
 const HASHES_MAX: usize = 1024;
 
-/// Which series in memory are counted, and what about them.
+/// Selects the in-memory series and the labels that a cardinality request counts.
 #[derive(Clone, Debug, Default)]
 pub struct CountedSeries {
-    /// Those that match all of these.
+    /// Only series that satisfy all of these matchers are counted.
     pub matchers: Vec<Matcher>,
-    /// Only those that came after this time; roughly, and at most a day back.
+    /// Only series that were created after this time are counted. The time is approximate and at most one day
+    /// ago.
     pub since: Option<TimestampMs>,
-    /// Count the pairs of these labels only; of all, if there are none.
+    /// The labels whose pairs are counted. Empty means all labels.
     pub labels: Vec<String>,
 }
 
-/// What there is of a tenant in memory.
+/// Cardinality statistics of a tenant's in-memory series.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cardinality {
-    /// Series.
+    /// The number of series.
     pub series: u64,
-    /// Chunks: runs of one series' samples that are compressed together.
+    /// The number of chunks: runs of one series' samples that are compressed together.
     pub chunks: u64,
-    /// Time of the first and of the last sample in milliseconds, if there is any.
+    /// Timestamps of the first and the last sample in milliseconds, or `None` if there are no samples.
     pub times: Option<(i64, i64)>,
-    /// Different label pairs.
+    /// Distinct label pairs.
     pub label_pairs: Distinct,
-    /// Metric names with the most series, and how many.
+    /// The metric names with the most series, and their series counts.
     pub series_by_metric: Vec<(String, u64)>,
-    /// Label pairs (`name=value`) with the most series, and how many.
+    /// The label pairs (`name=value`) with the most series, and their series counts.
     pub series_by_pair: Vec<(String, u64)>,
-    /// Label names with the most different values.
+    /// The label names with the most distinct values.
     pub labels: Vec<LabelCardinality>,
-    /// What is not in memory, because a limit refused it.
+    /// Series that are not in memory because a limit rejected them.
     pub refused: RefusedSeries,
 }
 
-/// Different new series that were refused lately.
+/// Distinct new series that were rejected recently.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RefusedSeries {
-    /// How many of each metric.
+    /// The number of rejected series per metric.
     pub metrics: Vec<LabelCardinality>,
-    /// How many different values their labels have.
+    /// The number of distinct values per label of the rejected series.
     pub labels: Vec<LabelCardinality>,
 }
 
 /// The values of one label.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LabelCardinality {
-    /// The label.
+    /// The label name.
     pub name: String,
-    /// Its different values.
+    /// The distinct values of the label.
     pub values: Distinct,
     /// Bytes of these values, each counted once per node.
     pub value_bytes: u64,
 }
 
-/// Counts different items, some of which may be counted on several nodes.
+/// Distinct-count sketch (k minimum values) for items that may be counted on several nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Distinct {
-    /// The most that one has counted.
+    /// Lower bound: the highest count of any single node.
     pub at_least: u64,
-    /// What all have counted together.
+    /// Upper bound: the sum of the counts of all nodes.
     pub at_most: u64,
     /// The smallest hashes, ascending, at most [`HASHES_MAX`].
     pub smallest: Vec<u64>,
 }
 
 impl Distinct {
-    /// Counts one thing that was not counted here before.
+    /// Counts an item that this counter has not counted before.
     pub fn add(&mut self, hash: u64) {
         self.at_least += 1;
         self.at_most += 1;
@@ -89,7 +91,7 @@ impl Distinct {
         }
     }
 
-    /// Counts one thing that may have been counted before.
+    /// Counts an item that may have been counted before.
     pub fn note(&mut self, hash: u64) {
         self.at_most += 1;
         self.smallest.push(hash);
@@ -98,7 +100,7 @@ impl Distinct {
         }
     }
 
-    /// Must be called after the last [`Distinct::note`].
+    /// Returns the finished counter. Must be called after the last [`DistinctCounter::observe`].
     #[must_use]
     pub fn noted(mut self) -> Self {
         self.settle();
@@ -106,14 +108,14 @@ impl Distinct {
         Self { at_least: count, at_most: count, smallest: self.smallest }
     }
 
-    /// Must be called after the last [`Distinct::add`].
+    /// Sorts, deduplicates and truncates the hashes. Must be called after the last [`DistinctCounter::add`].
     pub fn settle(&mut self) {
         self.smallest.sort_unstable();
         self.smallest.dedup();
         self.smallest.truncate(HASHES_MAX);
     }
 
-    /// Adds what somebody else counted, both settled.
+    /// Merges another counter into this one. Both must be normalized.
     pub fn merge(&mut self, other: &Self) {
         self.at_least = self.at_least.max(other.at_least);
         self.at_most += other.at_most;
@@ -121,7 +123,7 @@ impl Distinct {
         self.settle();
     }
 
-    /// How many there are.
+    /// The number of distinct items, exact or estimated.
     pub fn count(&self) -> u64 {
         let (known, Some(largest)) = (self.smallest.len() as u64, self.smallest.last()) else { return 0 };
         let estimate = if known < HASHES_MAX as u64 {
@@ -137,7 +139,7 @@ impl Distinct {
 }
 
 impl LabelCardinality {
-    /// Bytes of its different values, by the mean length of those that were counted.
+    /// Size of the distinct values in bytes, estimated from the mean length of the counted values.
     pub fn bytes(&self) -> u64 {
         let bytes = u128::from(self.value_bytes) * u128::from(self.values.count());
         u64::try_from(bytes / u128::from(self.values.at_most.max(1))).unwrap_or(u64::MAX)
@@ -145,7 +147,7 @@ impl LabelCardinality {
 }
 
 impl Cardinality {
-    /// The hash of a label pair, for [`Distinct`].
+    /// The hash of a label pair, for [`DistinctCounter`].
     pub fn pair_hash(name: &str, value: &str) -> u64 {
         // 0xff never occurs in UTF-8, so name and value cannot run into each other.
         xxh3_64(&[name.as_bytes(), &[0xff], value.as_bytes()].concat())
@@ -168,7 +170,8 @@ impl Cardinality {
 }
 
 impl RefusedSeries {
-    /// Adds what others refused, which may be the same series. Keeps the `top` entries of each list.
+    /// Merges the rejected series of another node, which may overlap with these. Keeps the `top` entries of
+    /// each list.
     pub fn merge(&mut self, other: Self, top: usize) {
         merge_labels(&mut self.metrics, other.metrics, top);
         merge_labels(&mut self.labels, other.labels, top);
@@ -197,7 +200,7 @@ fn add_up(counts: &mut Vec<(String, u64)>, others: Vec<(String, u64)>, top: usiz
     *counts = largest(sums, top);
 }
 
-/// The `top` with the highest numbers, those first; equal ones by name.
+/// Returns the `top` entries with the highest counts, in descending order. Ties are sorted by name.
 pub fn largest(all: impl IntoIterator<Item = (String, u64)>, top: usize) -> Vec<(String, u64)> {
     let mut all: Vec<(String, u64)> = all.into_iter().collect();
     all.sort_unstable_by(|a, b| (Reverse(a.1), &a.0).cmp(&(Reverse(b.1), &b.0)));

@@ -1,42 +1,42 @@
-//! Exemplars: single events, such as traces, that stand for what a series counts.
+//! Exemplars: individual events, such as traces, that are attached to a series as examples.
 
 use std::cmp::Ordering;
 
 use crate::{Labels, TimestampMs};
 
-/// Most characters of an exemplar's label names and values together (OpenMetrics' number).
+/// Maximum total length of an exemplar's label names and values in characters, as in OpenMetrics.
 const LABEL_CHARACTERS_MAX: usize = 128;
 
-/// One exemplar of a series. Ordered by time, then by value and labels, so that a set of them is the same wherever
-/// it was put together.
+/// One exemplar of a series. Exemplars are ordered by timestamp, then by value and labels, so that a set of
+/// them has the same order on every node.
 #[derive(Clone, Debug)]
 pub struct Exemplar {
-    /// When it was observed.
+    /// The time of the observation.
     pub timestamp: TimestampMs,
-    /// What was observed.
+    /// The observed value.
     pub value: f64,
-    /// What names the event, such as a trace's id.
+    /// Labels that identify the event, such as a trace ID.
     pub labels: Labels,
 }
 
 /// The exemplars of one series.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeriesExemplars {
-    /// The series.
+    /// The labels of the series.
     pub labels: Labels,
-    /// Ascending, each once.
+    /// The exemplars in ascending order, without duplicates.
     pub exemplars: Vec<Exemplar>,
 }
 
 impl Exemplar {
-    /// Whether its labels are longer than an exemplar's may be.
+    /// Whether the labels exceed the length limit for exemplars.
     pub fn is_too_long(&self) -> bool {
         let characters =
             |(name, value): (&str, &str)| name.chars().count().saturating_add(value.chars().count());
         self.labels.iter().map(characters).sum::<usize>() > LABEL_CHARACTERS_MAX
     }
 
-    /// Roughly how many bytes it takes.
+    /// Approximate size in bytes.
     pub fn size_bytes(&self) -> usize {
         24 + self.labels.as_encoded().len()
     }

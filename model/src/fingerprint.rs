@@ -1,4 +1,4 @@
-//! The fingerprint of a series: a 128-bit hash that also determines its shard.
+//! Series fingerprints: 128-bit hashes that identify a series and determine its shard.
 
 pub(crate) mod cache;
 pub(crate) mod in_order;
@@ -23,8 +23,8 @@ pub struct Fingerprint(pub u128);
 pub struct ShardId(pub u16);
 
 impl Fingerprint {
-    /// The fingerprint of the series that `tenant` calls `encoded_labels`
-    /// (the canonical encoding, see [`crate::Labels::as_encoded`]).
+    /// Computes the fingerprint of the series of `tenant` with `encoded_labels` (the canonical encoding, see
+    /// [`crate::Labels::as_encoded`]).
     pub fn of(tenant: &TenantId, encoded_labels: &str) -> Self {
         let mut hasher = Xxh3::with_seed(FINGERPRINT_KEY);
         hasher.update(tenant.as_str().as_bytes());
@@ -36,7 +36,7 @@ impl Fingerprint {
 
     /// The virtual shard of this series in a cluster of `shards` shards.
     pub fn shard(self, shards: u16) -> ShardId {
-        // The remainder of the number of 128 bits, by halves: division of such numbers is a call.
+        // Compute the remainder from the two 64-bit halves, because a 128-bit division is a function call.
         let shards = u64::from(shards);
         let [low, high] = [self.0, self.0 >> 64].map(|half| (half & u128::from(u64::MAX)) as u64 % shards);
         let two_to_64 = (u64::MAX % shards + 1) % shards;
@@ -83,7 +83,7 @@ mod tests {
         let tenant = TenantId::new("demo").expect("valid");
         let labels = Labels::from_pairs([("__name__", "up"), ("job", "node")]).expect("valid");
         let fingerprint = Fingerprint::of(&tenant, labels.as_encoded());
-        // Data written by earlier versions is found by this number: it must never change.
+        // Data written by earlier versions is looked up by this value, so it must never change.
         assert_eq!(fingerprint.to_string(), "9c315a0c122890f3e933bebbc9949808");
         assert_eq!(Fingerprint::from_bytes(fingerprint.to_bytes()), fingerprint);
     }

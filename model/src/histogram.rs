@@ -1,11 +1,11 @@
-//! Native histograms: one sample that is a whole distribution.
+//! Native histograms: samples that hold a whole distribution.
 //!
-//! The layout is that of Prometheus's `model/histogram` (float histograms): counts are absolute, and [`Span`]s
-//! describe runs of buckets. Calculations with histograms are in `promql`; storage and transfers do not need
-//! them.
+//! The layout is that of Prometheus's `model/histogram` (float histograms): counts are absolute, and
+//! [`Span`]s describe runs of buckets. Histogram arithmetic is in `promql`, because storage and transfers do
+//! not need it.
 //!
-//! Histograms of whole numbers and of floats have one type: a count is a double, and whole numbers up to 2^53
-//! are exact in it. `check.rs`: what a sender may send; `bytes.rs`: one histogram as bytes.
+//! Integer and float histograms share one type: a count is a double, which represents integers up to 2^53
+//! exactly. `validation.rs` validates received histograms, and `encoding.rs` serializes one histogram.
 
 mod bytes;
 mod check;
@@ -18,13 +18,13 @@ pub use check::{BUCKETS_MAX, CountKind, InvalidHistogram};
 
 use crate::is_stale_nan;
 
-/// The schema of histograms whose bucket bounds are listed one by one.
+/// The schema of histograms with custom bucket bounds.
 pub const CUSTOM_BUCKETS_SCHEMA: i32 = -53;
 
 /// A distribution of observations.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Histogram {
-    /// What is known about a counter reset before this sample.
+    /// Whether a counter reset preceded this sample.
     pub hint: CounterResetHint,
     /// Resolution: each power of two has `2^schema` buckets, from -4 to 8; or [`CUSTOM_BUCKETS_SCHEMA`].
     pub schema: i32,
@@ -44,26 +44,26 @@ pub struct Histogram {
     pub custom_values: Arc<[f64]>,
 }
 
-/// What is known about a counter reset between the sample before and this one.
+/// Whether a counter reset occurred between the previous sample and this one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum CounterResetHint {
-    /// Nothing; the counts have to be compared.
+    /// Not known; the counts have to be compared.
     #[default]
     Unknown,
-    /// There was one.
+    /// A reset occurred.
     Reset,
-    /// There was none.
+    /// No reset occurred.
     NotReset,
-    /// The histogram is no counter.
+    /// The histogram is a gauge, not a counter.
     Gauge,
 }
 
 /// Consecutive buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Span {
-    /// Distance to the end of the span before; of the first span, the index of its first bucket.
+    /// Distance from the end of the previous span. For the first span, the index of its first bucket.
     pub offset: i32,
-    /// How many buckets.
+    /// The number of buckets.
     pub length: u32,
 }
 
@@ -74,7 +74,7 @@ pub struct Buckets {
     counts: Vec<f64>,
 }
 
-/// Spans and counts that do not fit each other.
+/// Error for spans and counts that are inconsistent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid histogram: {0}")]
 pub struct InvalidBuckets(String);
@@ -129,7 +129,7 @@ impl Buckets {
         &self.counts
     }
 
-    /// The counts, to be changed.
+    /// Mutable access to the counts.
     pub fn counts_mut(&mut self) -> &mut [f64] {
         &mut self.counts
     }
@@ -162,7 +162,7 @@ impl Buckets {
 }
 
 impl Histogram {
-    /// Whether the bounds of the buckets are listed one by one.
+    /// Whether the histogram has custom bucket bounds.
     pub fn uses_custom_buckets(&self) -> bool {
         self.schema == CUSTOM_BUCKETS_SCHEMA
     }

@@ -22,25 +22,25 @@ const TEXT_BYTES_MAX: usize = (1 << 28) - 1;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Labels(Arc<str>);
 
-/// Why pairs of strings are no label set.
+/// Error for pairs of strings that do not form a valid label set.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidLabels {
     /// A label has no name.
     #[error("label with an empty name (value {value:?})")]
     EmptyName {
-        /// The value that came with it.
+        /// The value of the label.
         value: String,
     },
-    /// Two labels have one name.
+    /// Two labels have the same name.
     #[error("duplicate label name {name:?}")]
     Duplicate {
         /// The name that occurs twice.
         name: String,
     },
-    /// An encoded label set does not decode.
+    /// An encoded label set is corrupt.
     #[error("label encoding is damaged at byte {at}")]
     Damaged {
-        /// Offset of the first byte that makes no sense.
+        /// Offset of the first invalid byte.
         at: usize,
     },
 }
@@ -65,7 +65,7 @@ fn append_text(encoded: &mut String, text: &str) {
     encoded.push_str(text);
 }
 
-/// Takes one length-prefixed text off `encoded` at `at`.
+/// Reads the length-prefixed string at `at`. Returns it with the offset of the next one.
 fn take_text(encoded: &str, at: usize) -> Option<(&str, usize)> {
     let bytes = encoded.as_bytes();
     let first = *bytes.get(at)?;
@@ -82,7 +82,7 @@ fn take_text(encoded: &str, at: usize) -> Option<(&str, usize)> {
     Some((encoded.get(start..end)?, end))
 }
 
-/// The pairs of an encoded label set; stops at the first damaged byte.
+/// Iterates over the pairs of an encoded label set. Stops at the first corrupt byte.
 pub fn decode_label_pairs(encoded: &str) -> impl Iterator<Item = (&str, &str)> {
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -141,7 +141,7 @@ impl Labels {
         Ok(Self(encoded.into()))
     }
 
-    /// The canonical encoding (see the module's description).
+    /// The canonical encoding: the length-prefixed name and value of each label, sorted by name.
     pub fn as_encoded(&self) -> &str {
         &self.0
     }
@@ -166,12 +166,12 @@ impl Labels {
         self.0.is_empty()
     }
 
-    /// How many labels the set has.
+    /// The number of labels.
     pub fn len(&self) -> usize {
         self.iter().count()
     }
 
-    /// Starts a changed copy.
+    /// Returns a builder that is initialized with these labels.
     pub fn to_builder(&self) -> LabelsBuilder {
         LabelsBuilder { pairs: self.iter().map(|(n, v)| (n.into(), v.into())).collect() }
     }
@@ -227,7 +227,7 @@ pub struct LabelsBuilder {
 }
 
 impl LabelsBuilder {
-    /// Starts from nothing.
+    /// Creates an empty builder.
     pub fn new() -> Self {
         Self::default()
     }

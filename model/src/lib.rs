@@ -1,20 +1,21 @@
-//! Nouns and units of Saturn, shared by every other crate.
+//! Saturn's data model: the basic types that all other crates share.
 //!
-//! * [`TenantId`]: whose data it is.
-//! * [`Labels`], [`LabelsBuilder`]: the name of a series, in one canonical encoding.
-//! * [`Fingerprint`], [`ShardId`]: the identity of a series and its place in the cluster.
-//! * [`TimestampMs`], [`Sample`], [`resolve`]: samples, and the rule that resolves conflicts.
-//! * [`Histogram`]: a sample that is a whole distribution.
-//! * [`ShardBatch`]: samples on their way in.
-//! * [`Matcher`], [`Selection`], [`SeriesColumns`]: how a query selects series, and its result.
-//! * [`Exemplar`], [`MetricMetadata`]: data that accompanies samples.
-//! * [`Cardinality`]: how many series, and which labels have most of them.
-//! * [`Memory`]: the memory limit of all requests together; [`SampleBudget`]: that of one query while it reads.
-//! * [`Limits`]: the limits of a tenant's writes and queries.
-//! * [`Cache`]: what can be found out again, bounded by bytes.
-//! * [`varint`]: numbers as all formats write them.
+//! - [`TenantId`]: a validated tenant name.
+//! - [`Labels`], [`LabelsBuilder`]: the label set of a series, in one canonical encoding.
+//! - [`Fingerprint`], [`ShardId`]: the identity of a series and its shard.
+//! - [`TimestampMs`], [`Sample`], [`resolve`]: samples, and the rule that resolves conflicts.
+//! - [`Histogram`]: a native histogram sample.
+//! - [`ShardBatch`]: the samples of a write request for one shard.
+//! - [`Matcher`], [`Selection`], [`SeriesColumns`]: the series that a query selects, and their samples.
+//! - [`Exemplar`], [`MetricMetadata`]: data that accompanies samples.
+//! - [`Cardinality`]: series counts, in total and per label.
+//! - [`MemoryPool`]: the memory limit of all requests together; [`SampleBudget`]: the limit of one query
+//!   while it reads.
+//! - [`Limits`]: the limits of a tenant's writes and queries.
+//! - [`BoundedCache`]: a cache with a size limit in bytes.
+//! - [`varint`]: the integer encoding that all formats use.
 //!
-//! This crate does no IO, knows no clock and depends on no other crate of the workspace.
+//! This crate does no IO, reads no clock and depends on no other crate of the workspace.
 
 mod batch;
 mod cardinality;

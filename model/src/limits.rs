@@ -1,60 +1,60 @@
-//! The limits of a tenant's writes and queries.
+//! Per-tenant limits for writes and queries.
 
 use std::time::Duration;
 
-/// The limits of one tenant. Sizes in bytes, counts in items. The largest number of a type stands for no limit.
+/// The limits of one tenant. Sizes are in bytes. The maximum value of a type means no limit.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limits {
-    /// Samples that may arrive in each second, on all nodes together.
+    /// Maximum samples per second, across all nodes.
     pub write_rate_max: u64,
-    /// Samples that may arrive at once if there were fewer before.
+    /// Maximum burst of samples after a period below the rate.
     pub write_burst_max: u64,
     /// Largest remote-write body as sent (compressed).
     pub write_body_bytes_max: usize,
     /// Largest remote-write body after decompression.
     pub write_decoded_bytes_max: usize,
-    /// Most labels on one series, the metric name included.
+    /// Maximum number of labels per series, including the metric name.
     pub labels_per_series_max: usize,
     /// Longest label name.
     pub label_name_bytes_max: usize,
     /// Longest label value.
     pub label_value_bytes_max: usize,
-    /// How old a sample may be when it arrives.
+    /// Maximum age of a sample when it arrives.
     pub past_max: Duration,
-    /// How far ahead of the node's clock a sample may be.
+    /// Maximum time by which a sample may be ahead of the node's clock.
     pub future_max: Duration,
-    /// Most active series, roughly: each shard judges its part.
+    /// Maximum number of active series. It is approximate, because each shard enforces its own share.
     pub series_max: u64,
-    /// Most active series with the same name, roughly.
+    /// Approximate maximum number of active series with the same metric name.
     pub series_per_metric_max: u64,
-    /// Most hosts that active series are from.
+    /// Maximum number of hosts with active series.
     pub hosts_max: u64,
-    /// Most bytes of the tenant's samples on disk, one copy of each; roughly.
+    /// Approximate maximum size of the tenant's samples on disk, counting one replica.
     pub stored_bytes_max: u64,
-    /// Requests that read and may arrive in each second, on all nodes together.
+    /// Maximum read requests per second, across all nodes.
     pub query_rate_max: u64,
-    /// Most requests that read at the same time, on each node.
+    /// Maximum number of concurrent read requests per node.
     pub queries_running_max: usize,
-    /// Longest query text.
+    /// Maximum length of a query string.
     pub query_bytes_max: usize,
     /// Longest time between the first and the last step of a query.
     pub query_range_max: Duration,
-    /// Most samples that one query may hold in memory (Prometheus: `query.max-samples`).
+    /// Maximum number of samples that one query may hold in memory (Prometheus: `query.max-samples`).
     pub query_samples_max: usize,
-    /// Most memory that the series of one query may take.
+    /// Maximum memory for the series of one query.
     pub query_memory_max: usize,
-    /// Longest that one query may run.
+    /// Maximum run time of one query.
     pub query_timeout: Duration,
-    /// Most series that one selector may match.
+    /// Maximum number of series that one selector may match.
     pub query_series_max: usize,
 }
 
-/// A limit as a number: times in milliseconds.
+/// Numeric access to a limit of any type. Durations are in milliseconds.
 pub trait Limit {
-    /// The number.
+    /// Returns the value of the limit.
     fn get(&self) -> u64;
 
-    /// Takes another one.
+    /// Sets the value of the limit.
     fn set(&mut self, value: u64);
 }
 
@@ -116,7 +116,7 @@ impl Limits {
         ]
     }
 
-    /// What holds for a query over the data of two tenants.
+    /// Returns the smaller of each limit. These limits apply to a query over the data of two tenants.
     #[must_use]
     pub fn strictest(&self, other: &Self) -> Self {
         let (mut strictest, mut other) = (self.clone(), other.clone());

@@ -1,16 +1,16 @@
-//! The answer to a listing with a limit.
+//! The result of a list request that has a limit.
 
-/// Some items, and whether there are more.
+/// A list of items that may have been truncated at a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed<T> {
-    /// Each once.
+    /// The items, without duplicates.
     pub items: Vec<T>,
-    /// Whether items were left out because of the limit.
+    /// Whether items were omitted because of the limit.
     pub truncated: bool,
 }
 
 impl<T> Listed<T> {
-    /// Nothing, and there is no more.
+    /// An empty list that is not truncated.
     pub fn nothing() -> Self {
         Self { items: Vec::new(), truncated: false }
     }

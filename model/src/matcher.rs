@@ -15,10 +15,10 @@ mod re2;
 
 /// Largest compiled regular expression, in bytes of automaton.
 const REGEX_SIZE_BYTES_MAX: usize = 10 << 20;
-/// Most values that a regular expression is expanded to.
+/// Maximum number of literal values that a regular expression is expanded to.
 const LITERAL_VALUES_MAX: usize = 4096;
 
-/// How a matcher compares.
+/// The comparison operator of a matcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MatchOp {
@@ -42,17 +42,17 @@ pub struct Matcher {
     pattern: Arc<Pattern>,
 }
 
-/// What the value of a matcher accepts, before a negation.
+/// The values that a matcher accepts, before negation.
 enum Pattern {
-    /// One of these, sorted.
+    /// A sorted list of literal values.
     Values(Vec<String>),
-    /// The prefix and then at least so many characters of any kind: `foo.*`, `foo.+`.
+    /// A prefix followed by arbitrary characters: `foo.*`, `foo.+`.
     Prefix { prefix: String, rest: Rest },
-    /// Anything else; if every match begins with a text, that too.
+    /// Any other expression, with the literal prefix of all its matches, if there is one.
     Regex { regex: Regex, prefix: String },
 }
 
-/// What follows a prefix.
+/// The wildcard that follows a prefix.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rest {
     /// `.*`
@@ -61,13 +61,13 @@ enum Rest {
     Something,
 }
 
-/// A regular expression that cannot be used.
+/// Error for an invalid regular expression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid regular expression {pattern:?}: {reason}")]
 pub struct MatcherError {
     /// The pattern as written, shortened to 200 characters.
     pub pattern: String,
-    /// What is wrong with it.
+    /// The reason why the pattern is invalid.
     pub reason: String,
 }
 
@@ -91,11 +91,11 @@ pub fn compile_anchored_regex(pattern: &str) -> Result<Regex, MatcherError> {
 }
 
 impl Pattern {
-    /// Reads a regular expression and compiles it if nothing simpler will do.
+    /// Parses a regular expression, and compiles it unless it is a list of values or a prefix.
     fn parse(pattern: &str) -> Result<Self, MatcherError> {
         let translated = translate_re2(pattern)?;
-        // Parentheses that are balanced only within `(?s:...)` would leave the group: such a pattern is
-        // compiled as a whole, like those that are wrong.
+        // Parentheses that are balanced only within `(?s:...)` would escape the group. Such a pattern is
+        // compiled as a whole, as invalid patterns are.
         let balanced = regex_syntax::parse(&translated).is_ok();
         let hir = regex_syntax::parse(&format!("(?s:{translated})")).ok().filter(|_| balanced);
         if let Some(mut values) = hir.as_ref().and_then(literal_values) {
@@ -124,7 +124,7 @@ impl Pattern {
     }
 }
 
-/// All texts that an expression matches, if they are few.
+/// Returns all strings that an expression matches, if there are few.
 fn literal_values(hir: &Hir) -> Option<Vec<String>> {
     match hir.kind() {
         HirKind::Empty => Some(vec![String::new()]),
@@ -163,7 +163,7 @@ fn literal_values(hir: &Hir) -> Option<Vec<String>> {
     }
 }
 
-/// The text that every match begins with, and what follows if it is all of one kind.
+/// Returns the literal prefix of every match, and the wildcard after it if the rest of the expression is one.
 fn split_prefix(hir: &Hir) -> (String, Option<Rest>) {
     match hir.kind() {
         HirKind::Capture(capture) => split_prefix(&capture.sub),
@@ -184,7 +184,7 @@ fn split_prefix(hir: &Hir) -> (String, Option<Rest>) {
     }
 }
 
-/// Which rest an expression is, if it is one.
+/// Returns the wildcard that an expression consists of, if it is `.*` or `.+`.
 fn rest_of(hir: &Hir) -> Option<Rest> {
     let HirKind::Repetition(repetition) = hir.kind() else {
         return None;
@@ -200,7 +200,7 @@ fn rest_of(hir: &Hir) -> Option<Rest> {
     }
 }
 
-/// A matcher as it is stored.
+/// The serialized form of a matcher.
 #[derive(Serialize, Deserialize)]
 struct WrittenMatcher {
     name: String,
@@ -223,7 +223,7 @@ impl From<Matcher> for WrittenMatcher {
 }
 
 impl Matcher {
-    /// Makes a matcher; reads the pattern of a regular one.
+    /// Creates a matcher. For the regex operators, parses `value` as a pattern.
     pub fn new(name: &str, op: MatchOp, value: &str) -> Result<Self, MatcherError> {
         let pattern = match op {
             MatchOp::Equal | MatchOp::NotEqual => Pattern::Values(vec![value.into()]),
@@ -232,17 +232,17 @@ impl Matcher {
         Ok(Self { name: name.into(), op, value: value.into(), pattern: Arc::new(pattern) })
     }
 
-    /// The label that it looks at.
+    /// The label name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// How it compares.
+    /// The comparison operator.
     pub fn op(&self) -> MatchOp {
         self.op
     }
 
-    /// The value or pattern that it compares with.
+    /// The value or pattern to compare with.
     pub fn value(&self) -> &str {
         &self.value
     }
@@ -266,8 +266,8 @@ impl Matcher {
         }
     }
 
-    /// A text that every value that satisfies the condition begins with, if there is one and
-    /// [`Matcher::literal_values`] does not say more: `foo` of `=~"foo.*"`.
+    /// The common prefix of all matching values, such as `foo` for `=~"foo.*"`. Returns `None` if there is
+    /// none, or if [`Matcher::literal_values`] lists the values.
     pub fn prefix(&self) -> Option<&str> {
         match &*self.pattern {
             Pattern::Prefix { prefix, .. } | Pattern::Regex { prefix, .. }
@@ -379,7 +379,8 @@ mod tests {
     }
 
     proptest! {
-        /// The fast paths say the same as the compiled expression, and what they tell an index is true.
+        /// The fast paths agree with the compiled expression, and the values and prefix that they give an
+        /// index are correct.
         #[test]
         fn recognised_patterns_match_what_regexes_match(
             pattern in r"(\(\?i\))?([a-c]|\||\(a\|b\)|\[a-b\]|\.\*|\.\+|c\?|\^|\$|b\*){0,6}",

@@ -1,7 +1,9 @@
-//! The memory that all requests of a node share: queries, bodies, answers, streams, connections.
+//! The memory pool that all requests of a node share: queries, request bodies, responses, streams and
+//! connections.
 //!
-//! A request reserves memory before it uses it, and releases it on drop. Requests that do not fit are refused, so
-//! that the node survives. The limit changes with the memory that the rest of the node holds; the caller sets it.
+//! A request reserves memory before it uses it, and releases it on drop. Requests that do not fit are
+//! rejected, so that the node does not run out of memory. The limit depends on the memory that the rest of
+//! the node holds; the caller sets it.
 
 pub(crate) mod budget;
 pub(crate) mod cache;
@@ -9,14 +11,14 @@ pub(crate) mod cache;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Requests that must leave room for others take at most this many quarters of the memory.
+/// Low-priority requests may use at most this many quarters of the pool.
 const PARTS_WHERE_OTHERS_COME_FIRST: usize = 3;
 
-/// Memory for requests. Clones share it.
+/// Handle to the memory pool for requests. Clones share the pool.
 #[derive(Clone, Debug)]
 pub struct Memory {
     shared: Arc<Shared>,
-    /// Of four.
+    /// The number of quarters of the pool that this handle may use.
     parts: usize,
 }
 
@@ -27,14 +29,14 @@ struct Shared {
     refused: AtomicU64,
 }
 
-/// Reserved memory, until this is dropped.
+/// A reservation of memory, which is released on drop.
 #[derive(Debug)]
 pub struct TakenMemory {
     memory: Memory,
     bytes: AtomicUsize,
 }
 
-/// The memory for requests is used up.
+/// Error for a reservation that does not fit into the memory pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this node is short of memory: requests hold {} MiB of the {} MiB for all requests, and this one \
@@ -44,28 +46,28 @@ pub struct TakenMemory {
     wanted.div_ceil(1024)
 )]
 pub struct OutOfMemory {
-    /// Bytes that were wanted.
+    /// Bytes that were requested.
     pub wanted: usize,
-    /// Bytes that requests hold.
+    /// Bytes that all requests have reserved.
     pub taken: usize,
-    /// The most that they may.
+    /// The limit for all requests together.
     pub bytes_max: usize,
 }
 
 impl Memory {
-    /// So many bytes for all requests together.
+    /// Creates a pool of `bytes_max` bytes for all requests together.
     pub fn new(bytes_max: usize) -> Self {
         let bytes_max = AtomicUsize::new(bytes_max);
         let shared = Shared { bytes_max, taken: AtomicUsize::new(0), refused: AtomicU64::new(0) };
         Self { shared: Arc::new(shared), parts: 4 }
     }
 
-    /// For tools and tests that hold what they like.
+    /// Creates a pool without a limit, for tools and tests.
     pub fn unlimited() -> Self {
         Self::new(usize::MAX)
     }
 
-    /// The same memory, for requests that always leave a quarter of it to others.
+    /// Returns a handle to the same pool that always leaves a quarter of it to other requests.
     pub fn where_others_come_first(&self) -> Self {
         Self { shared: Arc::clone(&self.shared), parts: PARTS_WHERE_OTHERS_COME_FIRST }
     }
@@ -75,27 +77,27 @@ impl Memory {
         self.shared.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
-    /// The most that requests with this handle may hold together.
+    /// The maximum number of bytes that requests with this handle may reserve together.
     pub fn bytes_max(&self) -> usize {
         self.shared.bytes_max.load(Ordering::Relaxed) / 4 * self.parts
     }
 
-    /// Bytes that all requests hold.
+    /// Bytes that all requests have reserved.
     pub fn taken(&self) -> usize {
         self.shared.taken.load(Ordering::Relaxed)
     }
 
-    /// How often memory was refused.
+    /// The number of rejected reservations.
     pub fn refused(&self) -> u64 {
         self.shared.refused.load(Ordering::Relaxed)
     }
 
-    /// Takes nothing yet; see [`TakenMemory::grow`].
+    /// Returns an empty reservation; see [`MemoryReservation::grow`].
     pub fn take_nothing(&self) -> TakenMemory {
         TakenMemory { memory: self.clone(), bytes: AtomicUsize::new(0) }
     }
 
-    /// Takes `bytes`.
+    /// Reserves `bytes`.
     ///
     /// # Errors
     /// [`OutOfMemory`]
@@ -107,10 +109,10 @@ impl Memory {
 }
 
 impl TakenMemory {
-    /// Takes `bytes` more.
+    /// Reserves `bytes` more.
     ///
     /// # Errors
-    /// [`OutOfMemory`]: nothing more was taken.
+    /// [`OutOfMemory`]: the reservation is unchanged.
     pub fn grow(&self, bytes: usize) -> Result<(), OutOfMemory> {
         let (shared, bytes_max) = (&self.memory.shared, self.memory.bytes_max());
         let within = |taken: usize| taken.checked_add(bytes).filter(|taken| *taken <= bytes_max);
@@ -126,12 +128,12 @@ impl TakenMemory {
         }
     }
 
-    /// Takes over what `other` holds.
+    /// Moves the bytes of `other` into this reservation.
     pub fn absorb(&self, other: &Self) {
         self.bytes.fetch_add(other.bytes.swap(0, Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// Bytes held.
+    /// The size of the reservation in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }

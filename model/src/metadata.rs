@@ -1,27 +1,27 @@
-//! Metadata: what senders say about a metric, beside its samples.
+//! Metric metadata: the type, help text and unit that clients send with their samples.
 
 use std::fmt;
 
-/// What kind of metric it is (OpenMetrics' types). The numbers are those of remote-write, and stored.
+/// The OpenMetrics type of a metric. The numbers are those of remote-write, and they are stored on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum MetricType {
-    /// Nobody said.
+    /// The client sent no type.
     #[default]
     Unknown = 0,
     /// A number that only grows.
     Counter = 1,
     /// A number that goes up and down.
     Gauge = 2,
-    /// Counts by size.
+    /// Counts of observations in buckets.
     Histogram = 3,
-    /// Counts by size that go up and down.
+    /// A histogram whose bucket counts can go up and down.
     GaugeHistogram = 4,
     /// Quantiles.
     Summary = 5,
-    /// Always 1; the labels are what matters.
+    /// Always 1; the labels carry the information.
     Info = 6,
-    /// Which of several states is on.
+    /// A set of boolean states.
     StateSet = 7,
 }
 
@@ -37,12 +37,12 @@ impl MetricType {
         Self::StateSet,
     ];
 
-    /// The type with this number; `Unknown` where there is none.
+    /// Returns the type with this number, or `Unknown` if there is none.
     pub fn from_number(number: u64) -> Self {
         usize::try_from(number).ok().and_then(|at| Self::ALL.get(at)).copied().unwrap_or_default()
     }
 
-    /// Its number.
+    /// The remote-write number of the type.
     pub fn number(self) -> u8 {
         self as u8
     }
@@ -63,21 +63,21 @@ impl fmt::Display for MetricType {
     }
 }
 
-/// What a sender says about a metric. Senders may disagree, so a metric may have several.
+/// The metadata that a client sent for a metric. Clients may disagree, so a metric may have several entries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MetricMetadata {
-    /// The metric: its family's name, without the suffixes of a histogram's or summary's series.
+    /// The name of the metric family, without the suffixes of a histogram's or summary's series.
     pub metric: String,
-    /// Its type.
+    /// The metric type.
     pub kind: MetricType,
-    /// What it means, in words.
+    /// The help text.
     pub help: String,
-    /// What it counts, such as `seconds`; often empty.
+    /// The unit, such as `seconds`; often empty.
     pub unit: String,
 }
 
 impl MetricMetadata {
-    /// Roughly how many bytes it takes.
+    /// Approximate size in bytes.
     pub fn size_bytes(&self) -> usize {
         8 + self.metric.len() + self.help.len() + self.unit.len()
     }

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Histogram, is_stale_nan};
 
-/// Length of a window in milliseconds: 2 h of samples are stored, compared and written down as equal together. Windows
-/// begin at multiples of it.
+/// Length of a window in milliseconds. The samples of these 2 h are stored, compared between replicas and
+/// sealed together. Windows begin at multiples of this length.
 pub const WINDOW_MS: i64 = 2 * 3600 * 1000;
 
 /// Milliseconds since the Unix epoch.
@@ -27,21 +27,22 @@ impl fmt::Display for TimestampMs {
 /// One value at one time. The value's bits are data: NaN payloads and stale markers are kept.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
-    /// When.
+    /// The time of the sample.
     pub timestamp: TimestampMs,
-    /// What, bit for bit.
+    /// The value, preserved bit for bit.
     pub value: f64,
 }
 
-/// The value that two replicas agree on when they hold different bits for one series and timestamp.
+/// Resolves a conflict: returns the value that wins when one series has different bits for the same
+/// timestamp.
 ///
-/// A value beats a stale marker; among values the larger by IEEE 754 total order wins. A native histogram beats
-/// a float, but not if it is a stale marker and the float is none ([`float_beats_histogram`]); among histograms
-/// the greater by [`Histogram::total_cmp`] wins ([`resolve_histograms`]).
+/// A value beats a stale marker; among values the larger by IEEE 754 total order wins. A native histogram
+/// beats a float, unless it is a stale marker and the float is not ([`float_beats_histogram`]); among
+/// histograms the greater by [`Histogram::total_cmp`] wins ([`resolve_histograms`]).
 ///
-/// So there is one order of all samples: stale floats, stale histograms, floats, histograms. Taking the
-/// greatest is commutative, associative and idempotent: any order of arrival, flush, merge and repair ends in
-/// the same state, without clocks.
+/// So all samples have one total order: stale floats, stale histograms, floats, histograms. Taking the
+/// greatest is commutative, associative and idempotent: any order of arrival, flush, compaction and repair
+/// ends in the same state, without clocks.
 pub fn resolve(a: f64, b: f64) -> f64 {
     match (is_stale_nan(a), is_stale_nan(b)) {
         (true, _) => b,
@@ -83,7 +84,7 @@ mod tests {
         ]
     }
 
-    /// A sample of either kind.
+    /// A float or histogram sample.
     #[derive(Clone, Debug)]
     enum Either {
         Float(f64),

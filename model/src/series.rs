@@ -1,4 +1,4 @@
-//! The unit of reading: the samples of one series as columns, and the selection of series.
+//! Types of the read path: series selections, and the samples of one series as columns.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -20,69 +20,71 @@ pub use union::{SampleTimes, union_pieces};
 /// Memory per sample: its time, its value, and half as much again for spare capacity of the columns.
 const SAMPLE_BYTES: usize = 24;
 
-/// The series and the time range of one tenant that a reader wants.
+/// The series and the time range that a read selects from one tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selection {
-    /// Whose series.
+    /// The tenant that owns the series.
     pub tenant: TenantId,
-    /// All must hold.
+    /// A series must satisfy all of these matchers.
     pub matchers: Vec<Matcher>,
     /// First millisecond, inclusive.
     pub start: TimestampMs,
     /// Last millisecond, inclusive.
     pub end: TimestampMs,
-    /// What the reader looks at, if it does not need each sample. (Deletions are stored in this form; they are of samples.)
+    /// The windows that the query evaluates, if it does not need every sample. Not serialized: deletions are
+    /// stored as selections, and they always apply to raw samples.
     #[serde(skip)]
     pub windows: Option<Windows>,
 }
 
-/// What a replica knows of a shard's samples without reading them. Where others know the same, they have the same samples.
+/// Hashes of a shard's samples that a replica has without reading them. Replicas with equal hashes have equal
+/// samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Known {
-    /// Hashes of windows, from the one on in which a selection begins.
+    /// One hash per window, starting with the window in which the selection begins.
     pub windows: Vec<u64>,
-    /// If the selection is recent: sums of its samples' hashes, up to its end and to earlier times.
+    /// For a recent selection: sums of sample hashes, up to the end of the selection and up to earlier times.
     pub lately: Vec<u64>,
 }
 
 impl Known {
-    /// Whether it is of no use.
+    /// Whether there are no hashes to compare.
     pub fn is_nothing(&self) -> bool {
         self.windows.is_empty() && self.lately.is_empty()
     }
 }
 
-/// About how much a selection is.
+/// The estimated size of a selection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Estimate {
-    /// Series.
+    /// The number of series.
     pub series: u64,
-    /// Their samples.
+    /// The number of samples in these series.
     pub samples: u64,
 }
 
 impl Estimate {
-    /// What the series take of a query's budget, without their labels.
+    /// The bytes that the series use of a query's budget, excluding their labels.
     pub fn bytes(self) -> u64 {
         self.samples * SAMPLE_BYTES as u64 + self.series * size_of::<SeriesColumns>() as u64
     }
 }
 
-/// The samples of one series: times strictly ascending, values parallel to them. No time is among both the
-/// floats and the histograms.
+/// The samples of one series: strictly ascending timestamps and parallel values. A timestamp never occurs
+/// among both the floats and the histograms.
 #[derive(Clone, Debug, Default)]
 pub struct SeriesColumns {
-    /// What the series is called.
+    /// The labels of the series.
     pub labels: Labels,
     /// Milliseconds, strictly ascending.
     pub timestamps: Vec<i64>,
-    /// Parallel to `timestamps`; stale markers are in here, bit for bit.
+    /// Parallel to `timestamps`. Includes stale markers, bit for bit.
     pub values: Vec<f64>,
     /// When the counter of each float started, parallel to `timestamps` (0: unknown), or empty if none is known.
     pub start_timestamps: Vec<i64>,
     /// The samples that are native histograms.
     pub histograms: HistogramColumns,
-    /// What is known of floats that are not here. Only for readers that asked for [`Windows`].
+    /// Describes the floats that downsampling omitted. Only set for reads that specify [`QueryWindows`].
     pub left_out: LeftOut,
 }
 
@@ -93,9 +95,9 @@ pub struct HistogramColumns {
     pub timestamps: Vec<i64>,
     /// Parallel to `timestamps`.
     pub values: Vec<Arc<Histogram>>,
-    /// As with floats.
+    /// Start timestamps, as in [`SeriesColumns::start_timestamps`].
     pub start_timestamps: Vec<i64>,
-    /// As with floats, without figures.
+    /// Describes the histograms that downsampling omitted. Has no aggregates.
     pub left_out: LeftOut,
 }
 
@@ -174,19 +176,19 @@ impl SeriesColumns {
         Self { labels, timestamps, values, ..Self::default() }
     }
 
-    /// How many samples there are.
+    /// The number of samples, floats and histograms together.
     pub fn len(&self) -> usize {
         self.timestamps.len() + self.histograms.timestamps.len()
     }
 
-    /// How many samples these are for limits on samples: a histogram counts as many as fit into its bytes, as
-    /// in Prometheus.
+    /// The number of samples that count against sample limits. As in Prometheus, a histogram counts as the
+    /// number of float samples that would fit into its bytes.
     pub fn weight(&self) -> usize {
         let histograms = self.histograms.values.iter().map(|histogram| (histogram.size_bytes() + 8) / 16);
         self.timestamps.len() + histograms.sum::<usize>()
     }
 
-    /// What the series takes of a query's budget.
+    /// The amount of a query's budget that the series uses.
     pub fn footprint(&self) -> Footprint {
         let samples = self.weight();
         Footprint {
@@ -195,7 +197,8 @@ impl SeriesColumns {
         }
     }
 
-    /// A hash of all samples from a time on. Replicas compare copies of a series by it, so all versions must compute the same.
+    /// Hashes all samples from `from_ms` on. Replicas compare their copies of a series by this digest, so all
+    /// versions must compute the same value.
     pub fn digest(&self, from_ms: i64) -> u64 {
         let first = |times: &[i64]| times.partition_point(|time| *time < from_ms);
         let (float, histogram) = (first(&self.timestamps), first(&self.histograms.timestamps));
@@ -244,7 +247,8 @@ impl SeriesColumns {
         }
     }
 
-    /// Removes the samples of all other times. For series without start timestamps, of which nothing was left out.
+    /// Keeps only the samples whose timestamp satisfies `is_kept`. Only for series without start timestamps
+    /// or omitted samples.
     pub fn retain(&mut self, is_kept: impl Fn(i64) -> bool) {
         fn retain<T>(timestamps: &mut Vec<i64>, values: &mut Vec<T>, is_kept: impl Fn(i64) -> bool) {
             let mut times = timestamps.iter();
@@ -255,7 +259,7 @@ impl SeriesColumns {
         retain(&mut self.histograms.timestamps, &mut self.histograms.values, &is_kept);
     }
 
-    /// Removes all samples, and keeps their room.
+    /// Removes all samples, but keeps the allocated capacity.
     pub fn clear_samples(&mut self) {
         self.timestamps.clear();
         self.values.clear();
@@ -267,7 +271,8 @@ impl SeriesColumns {
         self.left_out.clear();
     }
 
-    /// Adds another copy of the series. If the two differ where samples were left out, the result is their union, and [`LeftOut::differs`].
+    /// Merges another replica's copy of the series. If the copies differ in a range with omitted samples, the
+    /// result is their union, and [`OmittedSamples::differs`] is set.
     pub fn merge_copy(&mut self, other: &Self) {
         let bits = |value: &f64| value.to_bits();
         let floats = self.left_out.join(
@@ -292,26 +297,26 @@ impl SeriesColumns {
         self.extend_left_out();
     }
 
-    /// Whether copies of the series differ where samples were left out.
+    /// Whether copies of the series differ in a range with omitted samples.
     pub fn differs_in_part(&self) -> bool {
         self.left_out.differs || self.histograms.left_out.differs
     }
 
-    /// See [`LeftOut::resolutions`].
+    /// The resolutions of floats and histograms together; see [`OmittedSamples::resolutions`].
     pub fn resolutions(&self) -> Resolutions {
         let mut all = self.left_out.resolutions;
         all.join(&self.histograms.left_out.resolutions);
         all
     }
 
-    /// Nothing is left out of the samples behind those of which it is known.
+    /// Pads the columns of omitted samples with zeros up to the number of samples.
     pub fn extend_left_out(&mut self) {
         self.left_out.extend_to(self.timestamps.len());
         self.histograms.left_out.extend_to(self.histograms.timestamps.len());
     }
 
-    /// Adds another run of floats of the same series, by [`merge_columns`]. For series as storage has them:
-    /// without start timestamps.
+    /// Adds another run of floats of the same series, by [`merge_columns`]. Only for series without start
+    /// timestamps, as storage returns them.
     pub fn merge(&mut self, timestamps: &[i64], values: &[f64]) {
         debug_assert!(self.start_timestamps.is_empty(), "start timestamps would not be parallel any more");
         let after = match (self.timestamps.last(), timestamps.first()) {
@@ -363,7 +368,7 @@ impl SeriesColumns {
     }
 }
 
-/// Removes the items at `places`, which ascend.
+/// Removes the items at `positions`, which must be ascending.
 fn remove<T>(column: &mut Vec<T>, places: &[usize]) {
     if places.is_empty() {
         return;
@@ -431,13 +436,14 @@ mod tests {
         let mut with_histogram = series(&[1], &[0.0]);
         with_histogram.merge_histograms(&[5], &[Arc::new(Histogram { count: 2.0, ..Histogram::default() })]);
         digests.push(with_histogram.digest(i64::MIN));
-        // Replicas of different versions compare them.
+        // Replicas of different versions compare these digests.
         assert_eq!(digests[1], 5_592_276_004_654_477_258);
         digests.sort_unstable();
         assert!(digests.windows(2).all(|pair| pair[0] != pair[1]));
     }
 
-    /// Time and value; even values are floats, odd ones histograms, the smallest of both stale markers.
+    /// Generates timestamps and values. Even values are floats and odd values are histograms; 0 and 1 are
+    /// their stale markers.
     fn mixed() -> impl Strategy<Value = Vec<(i64, u8)>> {
         proptest::collection::vec((0_i64..12, 0_u8..6), 0..9)
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// Longest tenant name, in bytes. The storage keeps the length in one byte.
 const TENANT_NAME_BYTES_MAX: usize = 150;
-/// What a tenant name may have besides letters and digits.
+/// The characters that a tenant name may contain besides letters and digits.
 const PUNCTUATION: &[u8] = b"!-_.*'()";
 
 /// A checked tenant name. The rules are Mimir's, so that its tenants keep their names: 1 to 150 letters, digits and
@@ -19,11 +19,11 @@ const PUNCTUATION: &[u8] = b"!-_.*'()";
 #[serde(try_from = "String", into = "String")]
 pub struct TenantId(Arc<str>);
 
-/// Why a string is no tenant name.
+/// Error for a string that is not a valid tenant name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid tenant name {name:?}: expected {}", TenantId::EXPECTED)]
 pub struct InvalidTenant {
-    /// The offending text, shortened to 80 characters.
+    /// The invalid name, truncated to 80 characters.
     pub name: String,
 }
 
@@ -42,10 +42,10 @@ impl From<TenantId> for String {
 }
 
 impl TenantId {
-    /// What a name must be, for errors.
+    /// Description of a valid name, for error messages.
     pub const EXPECTED: &'static str = "1 to 150 letters, digits and !-_.*'(), and not . or ..";
 
-    /// Checks `name` and makes it a tenant id.
+    /// Validates `name` and converts it to a tenant ID.
     pub fn new(name: &str) -> Result<Self, InvalidTenant> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || PUNCTUATION.contains(&byte);
         let is_valid = (1..=TENANT_NAME_BYTES_MAX).contains(&name.len())
@@ -58,7 +58,7 @@ impl TenantId {
         }
     }
 
-    /// The name as text.
+    /// The name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }

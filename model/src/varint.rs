@@ -10,10 +10,10 @@ pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value.to_le_bytes()[0]);
 }
 
-/// Takes a varint off `bytes` at `at`, and moves `at` behind it. `None` if it is cut or over 64 bits.
+/// Reads the varint at `at` and advances `at` past it. Returns `None` if it is truncated or exceeds 64 bits.
 #[inline]
 pub fn take_varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
-    // Tags, most lengths.
+    // Fast path for one byte, which covers tags and most lengths.
     if let Some(byte @ 0..0x80) = bytes.get(*at) {
         *at += 1;
         return Some(u64::from(*byte));
@@ -38,7 +38,7 @@ fn take_long_varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
     None
 }
 
-/// Takes a varint off the beginning of `rest`.
+/// Reads a varint from the front of `rest` and advances `rest` past it.
 #[inline]
 pub fn split_varint(rest: &mut &[u8]) -> Option<u64> {
     let mut at = 0;

@@ -1,11 +1,13 @@
-//! Caches the fingerprints of series by the bytes of their labels in earlier requests.
+//! Fingerprint cache: maps the raw label bytes of earlier write requests to series fingerprints.
 //!
-//! Senders repeat the labels of a series with every sample. To read, check, encode and hash them costs several
-//! times as much as storing the sample. To hash the received bytes and look them up costs much less.
+//! Clients repeat the labels of a series with every sample. Parsing, validating, encoding and hashing them
+//! costs several times as much as storing the sample. Hashing the received bytes and looking them up costs
+//! much less.
 //!
-//! The key is a 128-bit hash of the bytes (XXH3-128; a collision among a billion series has a probability below
-//! 10^-20). Its seed is secret and differs between tenants, so that nobody can forge bytes that match another
-//! tenant's series. Entries were valid when they were added, so a cache must not outlive a change of the limits.
+//! The key is a 128-bit hash of the bytes (XXH3-128; a collision among a billion series has a probability
+//! below 10^-20). Its seed is secret and differs between tenants, so that a client cannot forge bytes that
+//! match another tenant's series. Entries were valid when they were added, so a cache must not outlive a
+//! change of the limits.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -18,12 +20,13 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::in_order::InOrder;
 use crate::{Fingerprint, TenantId};
 
-/// The cache is bounded and shared by all requests. When it is full, entries without recent use are dropped.
+/// Bounded fingerprint cache that all requests share. When it is full, entries without recent use are
+/// evicted.
 #[derive(Debug)]
 pub struct FingerprintCache {
     tenants: Mutex<HashMap<TenantId, Arc<TenantFingerprints>>>,
     entries_max: usize,
-    /// Young entries of all tenants.
+    /// The number of entries in the young generations of all tenants.
     young: Arc<AtomicUsize>,
     secret: RandomState,
 }
@@ -33,35 +36,36 @@ pub struct FingerprintCache {
 pub struct TenantFingerprints {
     seed: u64,
     halves: RwLock<Halves>,
-    /// See [`FingerprintCache`].
+    /// The counter of young entries, shared with the [`FingerprintCache`].
     all_young: Arc<AtomicUsize>,
 }
 
-/// What was asked for lately, and what was before that.
+/// The two cache generations: entries used since the last eviction (`young`), and entries used before it
+/// (`old`).
 #[derive(Debug, Default)]
 struct Halves {
     young: InOrder<Fingerprint>,
     old: InOrder<Fingerprint>,
 }
 
-/// The cache as one request sees it.
+/// One request's view of the cache.
 #[derive(Debug)]
 pub struct RequestFingerprints<'a> {
     tenant: &'a TenantFingerprints,
     known: RwLockReadGuard<'a, Halves>,
-    /// Where the next series is likely to be, in each half.
+    /// The expected position of the next series in each generation.
     next_young: usize,
     next_old: usize,
-    /// What belongs to the young half after this.
+    /// Entries to add to the young generation when the request finishes.
     found: Vec<(u128, Fingerprint)>,
 }
 
-/// What the bytes of some labels are found by.
+/// Cache key: the hash of the raw label bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LabelBytesKey(u128);
 
 impl FingerprintCache {
-    /// A cache of about so many series at most; each takes some 40 to 75 bytes.
+    /// Creates a cache for at most about `entries_max` series. Each entry takes about 40 to 75 bytes.
     pub fn new(entries_max: usize) -> Self {
         let (tenants, young) = (Mutex::default(), Arc::default());
         Self { tenants, entries_max, young, secret: RandomState::new() }
@@ -75,11 +79,11 @@ impl FingerprintCache {
             halves.old = std::mem::replace(&mut halves.young, as_many);
             !halves.old.is_empty()
         });
-        // Also of a request whose tenant is forgotten while it runs.
+        // This also resets the count of a request whose tenant is evicted while it runs.
         self.young.store(0, Ordering::Relaxed);
     }
 
-    /// The part for this tenant's series.
+    /// Returns the tenant's part of the cache.
     pub fn of_tenant(&self, tenant: &TenantId) -> Arc<TenantFingerprints> {
         if self.young.load(Ordering::Relaxed) >= self.entries_max / 2 {
             self.forget_unused();
@@ -96,7 +100,7 @@ impl FingerprintCache {
 }
 
 impl TenantFingerprints {
-    /// For one request. Others can read meanwhile, but not add.
+    /// Returns a view for one request. While it exists, other requests can read the cache but not add to it.
     pub fn of_request(&self) -> RequestFingerprints<'_> {
         let known = self.halves.read();
         RequestFingerprints { tenant: self, known, next_young: 0, next_old: 0, found: Vec::new() }
@@ -104,12 +108,12 @@ impl TenantFingerprints {
 }
 
 impl RequestFingerprints<'_> {
-    /// The key of labels that came as these bytes.
+    /// Computes the cache key for raw label bytes.
     pub fn key(&self, label_bytes: &[u8]) -> LabelBytesKey {
         LabelBytesKey(xxh3_128_with_seed(label_bytes, self.tenant.seed))
     }
 
-    /// The fingerprint, if it was put in by an earlier request and is still there.
+    /// Returns the fingerprint if an earlier request cached it and it has not been evicted.
     pub fn get(&mut self, key: LabelBytesKey) -> Option<Fingerprint> {
         if let Some(fingerprint) = self.known.young.get_next(key.0, &mut self.next_young) {
             return Some(*fingerprint);
@@ -119,19 +123,19 @@ impl RequestFingerprints<'_> {
         Some(fingerprint)
     }
 
-    /// Remembers the fingerprint of valid labels for later requests.
+    /// Caches the fingerprint of valid labels for later requests.
     pub fn put(&mut self, key: LabelBytesKey, fingerprint: Fingerprint) {
         self.found.push((key.0, fingerprint));
     }
 
-    /// Ends the request. Without this, nothing new is remembered.
+    /// Ends the request and stores its new entries. Without this call, nothing is added to the cache.
     pub fn finish(self) {
         let Self { tenant, known, found, .. } = self;
         drop(known);
         if !found.is_empty() {
             let young = &mut tenant.halves.write().young;
             let before = young.len();
-            // Another request may have added some.
+            // Another request may have added some of these entries already.
             found.into_iter().for_each(|(key, fingerprint)| young.insert(key, fingerprint));
             tenant.all_young.fetch_add(young.len() - before, Ordering::Relaxed);
         }
@@ -146,7 +150,7 @@ mod tests {
         TenantId::new(name).expect("valid")
     }
 
-    /// Asks for series in one request, as a sender of these would.
+    /// Looks up the series in one request, as a client's write would.
     fn get(cache: &FingerprintCache, tenant: &TenantId, series: &[u128]) -> Vec<Option<Fingerprint>> {
         let of_tenant = cache.of_tenant(tenant);
         let mut request = of_tenant.of_request();

@@ -1,17 +1,17 @@
-//! A map from hashes to values, for keys that are asked for in the order in which they came.
+//! Hash map that is optimized for lookups in insertion order.
 //!
-//! Senders repeat their series in the same order. So the next key is nearly always the next in memory: it needs no search, and no
-//! wait for memory.
+//! Clients repeat their series in the same order, so the next key is nearly always adjacent in memory. Such a
+//! lookup needs no search and causes no cache miss.
 
 use hashbrown::HashTable;
 
-/// See the module's description. A key is a hash.
+/// Map from 128-bit hashes to values that is fastest when keys are looked up in insertion order.
 #[derive(Clone, Debug)]
 pub struct InOrder<V> {
-    /// In the order in which they came.
+    /// The keys in insertion order.
     keys: Vec<u128>,
     values: Vec<V>,
-    /// Where each key is among them.
+    /// The position of each key in `keys`.
     places: HashTable<u32>,
 }
 
@@ -22,18 +22,18 @@ impl<V> Default for InOrder<V> {
 }
 
 impl<V> InOrder<V> {
-    /// An empty map with room for so many keys.
+    /// Creates an empty map with capacity for `keys` keys.
     pub fn with_room_for(keys: usize) -> Self {
         let places = HashTable::with_capacity(keys);
         Self { keys: Vec::with_capacity(keys), values: Vec::with_capacity(keys), places }
     }
 
-    /// How many keys there are.
+    /// The number of keys.
     pub fn len(&self) -> usize {
         self.keys.len()
     }
 
-    /// Whether there is none.
+    /// Whether the map has no keys.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
@@ -43,7 +43,8 @@ impl<V> InOrder<V> {
         self.place(key).map(|place| &self.values[place])
     }
 
-    /// The value of a key that is likely to be at `next`. From then on, `next` is where the key after it is.
+    /// Looks up a key that is expected at position `next`. If the key is found, `next` is set to the position
+    /// after it.
     pub fn get_next(&self, key: u128, next: &mut usize) -> Option<&V> {
         if self.keys.get(*next) != Some(&key) {
             *next = self.place(key)?;
@@ -53,7 +54,7 @@ impl<V> InOrder<V> {
         Some(value)
     }
 
-    /// Gives a key a value; a new key comes after all others.
+    /// Sets the value of a key. A new key is appended after all others.
     pub fn insert(&mut self, key: u128, value: V) {
         if let Some(place) = self.place(key) {
             self.values[place] = value;
@@ -66,7 +67,8 @@ impl<V> InOrder<V> {
         self.places.insert_unique(hash(key), place, |place| hash(keys[*place as usize]));
     }
 
-    /// Takes out each key whose value is not to be kept. This costs as much as to insert all others.
+    /// Removes the entries whose value does not satisfy `keep`. This costs as much as inserting all remaining
+    /// entries.
     pub fn retain(&mut self, keep: impl Fn(&V) -> bool) {
         let kept = self.values.iter().filter(|value| keep(value)).count();
         let before = std::mem::replace(self, Self::with_room_for(kept));
@@ -81,7 +83,7 @@ impl<V> InOrder<V> {
     }
 }
 
-/// The half of a key that does not choose the shard: within a shard, it differs most.
+/// Returns the half of a key that does not determine the shard, because it varies most within a shard.
 fn hash(key: u128) -> u64 {
     u64::try_from(key >> 64).expect("64 bits are left")
 }
@@ -101,7 +103,7 @@ mod tests {
     }
 
     fn key() -> impl Strategy<Value = u128> {
-        // Some share the half that finds them.
+        // Some keys share the half that is used as their hash.
         (0..8_u128, 0..8_u128).prop_map(|(high, low)| high << 64 | low)
     }
 

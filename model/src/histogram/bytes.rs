@@ -1,4 +1,4 @@
-//! One native histogram as bytes, and an order of all histograms.
+//! Binary encoding of one native histogram, and a total order of histograms.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
@@ -31,7 +31,7 @@ const WHOLE: u8 = 1 << 2;
 const CUSTOM: u8 = 1 << 3;
 const NEGATIVE: u8 = 1 << 4;
 const KNOWN: u8 = (1 << 5) - 1;
-/// 2^53: below it, every whole number is a double.
+/// 2^53: a double represents every integer below this bound exactly.
 const WHOLE_BOUND: f64 = 9_007_199_254_740_992.0;
 
 impl Histogram {
@@ -65,7 +65,8 @@ impl Histogram {
         }
     }
 
-    /// Reads a histogram from the front of `bytes`. Returns `None` if there is none; `bytes` is then undefined.
+    /// Reads a histogram from the front of `bytes`. Returns `None` if the bytes are invalid; `bytes` is then
+    /// undefined.
     pub fn take_bytes(bytes: &mut &[u8]) -> Option<Self> {
         let [flags] = *take(bytes)?;
         if flags & !KNOWN != 0 {
@@ -87,13 +88,13 @@ impl Histogram {
         Some(Self { hint, schema, zero_threshold, zero_count, count, sum, positive, negative, custom_values })
     }
 
-    /// Whether all counts are whole numbers that are stored as such.
+    /// Whether all counts are integers that are encoded as varints.
     pub fn has_whole_counts(&self) -> bool {
         let counts = self.positive.counts.iter().chain(&self.negative.counts);
         [&self.count, &self.zero_count].into_iter().chain(counts).all(|count| is_whole(*count))
     }
 
-    /// An order of all histograms by all their bits: more observations, then the larger sum is greater.
+    /// Total order over all bits of a histogram: by count, then by sum, then by the encoded bytes.
     pub fn total_cmp(&self, other: &Self) -> Ordering {
         let by_figures = self.count.total_cmp(&other.count).then(self.sum.total_cmp(&other.sum));
         by_figures.then_with(|| {
@@ -111,13 +112,13 @@ fn is_whole(count: f64) -> bool {
     count.is_sign_positive() && count < WHOLE_BOUND && count.fract() == 0.0
 }
 
-/// A count that [`is_whole`].
+/// Converts a count that satisfies [`is_whole`] to an integer.
 #[expect(clippy::cast_possible_truncation, reason = "the number is whole and below 2^53")]
 fn whole_number(count: f64) -> i64 {
     count as i64
 }
 
-/// `None` if the number is no count that is stored as a whole number.
+/// Converts an integer count to a double. Returns `None` if it is negative or not below 2^53.
 #[expect(clippy::cast_precision_loss, reason = "the number was checked to be below 2^53")]
 fn double(number: i64) -> Option<f64> {
     (0..1 << 53).contains(&number).then_some(number as f64)
@@ -182,7 +183,8 @@ fn take_side(bytes: &mut &[u8], whole: bool) -> Option<Buckets> {
     Buckets::new(spans, counts).ok()
 }
 
-/// A number of items of at least `size` bytes each. More than can fit into the bytes must not be allocated.
+/// Reads the length of a list whose items take at least `size` bytes each. Rejects a length that cannot fit
+/// into the remaining bytes, so that it is never allocated.
 fn take_len(bytes: &mut &[u8], size: usize) -> Option<usize> {
     let len = usize::try_from(split_varint(bytes)?).ok()?;
     fits(len, size, bytes).then_some(len)
@@ -257,7 +259,7 @@ mod tests {
 
     #[test]
     fn the_format_is_pinned() {
-        // Logs, files' digests and other nodes hold these bytes: they must never change.
+        // The WAL, file digests and other nodes depend on these bytes, so they must never change.
         let histogram = Histogram {
             hint: CounterResetHint::Gauge,
             schema: -1,

@@ -1,28 +1,28 @@
-//! Checks the native histograms of senders before they are stored.
+//! Validates received native histograms before they are stored.
 //!
 //! The rules are those of `Histogram.Validate` and `FloatHistogram.Validate` of Prometheus's
 //! `model/histogram`, and a bound on the number of buckets.
 
 use super::{Buckets, CounterResetHint, Histogram};
 
-/// Most buckets, of both sides together, and most custom bounds of a histogram that is stored. Senders limit theirs to a
-/// few hundred.
+/// Maximum number of buckets (both sides together) and of custom bounds in a stored histogram. Clients limit
+/// their histograms to a few hundred.
 pub const BUCKETS_MAX: usize = 8192;
 /// Resolutions that are stored. Finer ones are reduced to the finest.
 const SCHEMAS: std::ops::RangeInclusive<i32> = -4..=8;
-/// The finest resolution that may be sent.
+/// The finest resolution that a client may send.
 const SCHEMA_SENT_MAX: i32 = 52;
 
-/// The type of a sender's counts. Buckets must add up exactly only for whole numbers.
+/// The type of the counts that a client sent. Buckets must add up exactly only for integer counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CountKind {
-    /// Whole numbers.
+    /// Integer counts.
     Integer,
-    /// Doubles.
+    /// Floating-point counts.
     Float,
 }
 
-/// A histogram that contradicts itself or is too large.
+/// Error for a histogram that is inconsistent or too large.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid native histogram: {0}")]
 pub struct InvalidHistogram(pub String);
@@ -32,7 +32,7 @@ fn invalid<T>(reason: impl Into<String>) -> Result<T, InvalidHistogram> {
 }
 
 impl Histogram {
-    /// Merges exponential buckets until the schema is at most this one, or the lowest there is.
+    /// Merges exponential buckets until the schema is at most `schema`, or is the lowest supported one.
     pub fn lower_schema_to(&mut self, schema: i32) {
         let levels = self.schema - schema.max(*SCHEMAS.start());
         if levels > 0 {
@@ -42,18 +42,18 @@ impl Histogram {
         }
     }
 
-    /// Whether it has more than [`BUCKETS_MAX`] buckets or bounds.
+    /// Whether the histogram has more than [`BUCKETS_MAX`] buckets or bounds.
     pub fn is_too_large(&self) -> bool {
         self.positive.counts.len() + self.negative.counts.len() > BUCKETS_MAX
             || self.custom_values.len() > BUCKETS_MAX
     }
 
-    /// Checks a histogram that was sent, and brings it into the form that is stored: a resolution that is
-    /// known, spans that do not touch, and no claim that there was no reset. (Such a claim is about the
-    /// sample that the sender sent before, which need not be the sample before in storage.)
+    /// Validates a received histogram and converts it to the stored form: a supported resolution, spans that
+    /// do not touch, and no `NotReset` hint. That hint refers to the previous sample that the client sent,
+    /// which need not be the previous sample in storage.
     ///
     /// # Errors
-    /// The reason, in Prometheus's words.
+    /// [`InvalidHistogram`], with Prometheus's wording of the reason.
     pub fn admit(mut self, kind: CountKind) -> Result<Self, InvalidHistogram> {
         if self.is_too_large() {
             return invalid(format!(
@@ -150,8 +150,8 @@ impl Histogram {
     }
 }
 
-/// The buckets at a resolution that is `levels` coarser, with spans that do not touch. A bucket of index i
-/// holds what is above bound i - 1 and not above bound i, and each level leaves every other bound out.
+/// Returns the buckets at a resolution that is `levels` coarser, with spans that do not touch. Bucket i holds
+/// the observations above bound i - 1 and up to bound i, and each level drops every other bound.
 fn reduced(side: &Buckets, levels: i32) -> Buckets {
     let mut merged: Vec<(i32, f64)> = Vec::with_capacity(side.counts.len());
     for (index, count) in side.iter() {

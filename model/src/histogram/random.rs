@@ -1,4 +1,5 @@
-//! Random histograms for property tests: every field any bits, layouts from few, so that they repeat.
+//! Random histograms for property tests. Fields have arbitrary bits; bucket layouts come from a small set, so
+//! that they repeat.
 
 use proptest::prelude::*;
 use std::sync::Arc;
@@ -6,7 +7,7 @@ use std::sync::Arc;
 use super::{Buckets, CounterResetHint, Histogram, Span};
 use crate::{CUSTOM_BUCKETS_SCHEMA, STALE_NAN_BITS};
 
-/// All that tells a histogram from another.
+/// Returns all bits that distinguish one histogram from another.
 pub(crate) fn bits(h: &Histogram) -> impl PartialEq + std::fmt::Debug + Clone + use<> {
     let all = |values: &[f64]| values.iter().map(|v| v.to_bits()).collect::<Vec<_>>();
     let side = |side: &Buckets| (side.spans.clone(), all(&side.counts));
@@ -38,7 +39,7 @@ fn any_side() -> impl Strategy<Value = Buckets> {
     })
 }
 
-/// Any histogram, sensible or not.
+/// Generates an arbitrary histogram, valid or not.
 pub(crate) fn any_histogram() -> impl Strategy<Value = Histogram> {
     let hints = [
         CounterResetHint::Unknown,

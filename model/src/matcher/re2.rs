@@ -1,10 +1,10 @@
 //! Translates RE2 syntax, which Prometheus documents, into the dialect of the `regex` crate.
 //!
 //! The two are mostly equal. The translator reads a pattern as Go's `regexp/syntax` does in Perl mode, and
-//! rewrites the differences: ASCII classes (`\d`, `\w`, `\s`, `\b`), `\Q..\E`, braces that are no repetition, set
-//! operators in classes, and octal escapes. It refuses what Go refuses and the crate would accept: stacked
-//! repetitions, counts above 1000, and the crate's own flags and escapes. Patterns that both refuse are left to
-//! the crate. It does not compile anything.
+//! rewrites the differences: ASCII classes (`\d`, `\w`, `\s`, `\b`), `\Q..\E`, literal braces, set operators
+//! in classes, and octal escapes. It rejects patterns that Go rejects and the crate would accept: stacked
+//! repetitions, counts above 1000, and the crate's own flags and escapes. Patterns that both reject are left
+//! to the crate. The translator does not compile anything.
 
 use std::iter::Peekable;
 use std::str::CharIndices;
@@ -16,7 +16,7 @@ const DIGIT: &str = "0-9";
 const SPACE: &str = r"\t\n\x0c\r ";
 const WORD: &str = "0-9A-Za-z_";
 
-/// Translates a pattern; the error says what is wrong with it.
+/// Translates a pattern, or returns the reason why it is invalid.
 pub(crate) fn translate(pattern: &str) -> Result<String, String> {
     let mut translator = Translator {
         pattern,
@@ -38,7 +38,7 @@ struct Translator<'a> {
     repeated: bool,
 }
 
-/// What an escape stands for.
+/// The meaning of an escape sequence.
 enum Escape {
     Char(char),
     /// The inside of a class, and whether it is negated.
@@ -55,7 +55,7 @@ fn invalid_escape(c: char) -> String {
     format!("invalid escape sequence: `\\{c}`")
 }
 
-/// Writes a character that stands for itself, inside or outside of a class.
+/// Writes a literal character, inside or outside of a class.
 fn push_literal(output: &mut String, c: char) {
     if c.is_ascii() && !c.is_ascii_alphanumeric() && c != '_' && c != ' ' {
         output.push_str(&format!("\\x{:02x}", u32::from(c)));
@@ -81,7 +81,7 @@ impl Translator<'_> {
         self.chars.next_if(|(_, c)| *c == wanted).is_some()
     }
 
-    /// Passes `bytes` bytes, which must end between characters.
+    /// Skips `bytes` bytes, which must end at a character boundary.
     fn skip(&mut self, bytes: usize) {
         let end = self.chars.peek().map_or(self.pattern.len(), |(at, _)| at + bytes);
         while self.chars.next_if(|(at, _)| *at < end).is_some() {}
@@ -122,7 +122,8 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// The counts of `{n}`, `{n,}` or `{n,m}` after the left brace; nothing if it is a literal brace.
+    /// Parses the counts of `{n}`, `{n,}` or `{n,m}` after the left brace. Returns `None` if the brace is a
+    /// literal.
     fn counts(&mut self) -> Result<Option<String>, String> {
         let Some((inside, _)) = self.rest().split_once('}') else {
             return Ok(None);
@@ -162,7 +163,7 @@ impl Translator<'_> {
         if !known(on) || !known(off) || off.is_empty() {
             return Err(format!("invalid or unsupported Perl syntax: `(?{flags}`"));
         }
-        // The crate does not know a group of no flags.
+        // The `regex` crate does not accept an empty flag group.
         let no_flags = flags.is_empty() && end_char == b')';
         self.output.push_str(if no_flags { "?:" } else { "?" });
         Ok(())
@@ -194,7 +195,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// Everything up to `\E` stands for itself.
+    /// Copies everything up to `\E` as literals.
     fn quoted(&mut self) {
         let rest = self.rest();
         let (text, after) =
@@ -204,7 +205,7 @@ impl Translator<'_> {
         self.skip(after);
     }
 
-    /// An escape that may stand in a class too, after its backslash.
+    /// Parses an escape that is also valid inside a class, after its backslash.
     fn escape(&mut self) -> Result<Escape, String> {
         let c = self.next_char().ok_or_else(|| String::from("trailing backslash at end of expression"))?;
         Ok(match c {
@@ -267,14 +268,14 @@ impl Translator<'_> {
             Some(name) => (kind == 'p', name),
             None => (kind == 'P', name.as_str()),
         };
-        // The crate knows more names, and writes `=` and `:` in them.
+        // The `regex` crate accepts more names than Go, including names with `=` and `:`.
         if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
             return Err(error());
         }
         Ok(format!("\\{}{{{name}}}", if negated { 'P' } else { 'p' }))
     }
 
-    /// A class, after its left bracket.
+    /// Translates a character class, after its left bracket.
     fn class(&mut self) -> Result<(), String> {
         self.output.push('[');
         if self.accept('^') {
@@ -332,7 +333,7 @@ impl Translator<'_> {
         }
     }
 
-    /// `[:alpha:]` or `[:^alpha:]`, if that is next.
+    /// Consumes `[:alpha:]` or `[:^alpha:]`, if such a class comes next.
     fn posix_class(&mut self) -> Option<String> {
         let rest = self.rest();
         let end = rest.strip_prefix("[:")?.find(":]")? + "[:".len() + ":]".len();

@@ -1,11 +1,11 @@
-//! The limits of what a query holds at once while it reads: a number of samples, and its part of the memory for
-//! all requests.
+//! Per-query read budget: limits the samples that a query holds at once, and its share of the memory pool.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::{Memory, OutOfMemory, TakenMemory};
 
-/// Samples that are held, over all selectors of a query, and the most that may be (see `SeriesColumns::weight`).
+/// Tracks the samples and memory that all selectors of a query hold, against their limits (see
+/// `SeriesColumns::weight`).
 #[derive(Debug)]
 pub struct SampleBudget {
     samples_max: usize,
@@ -14,7 +14,7 @@ pub struct SampleBudget {
     memory: TakenMemory,
 }
 
-/// What a part of an answer takes of the budget.
+/// The amount of the budget that a part of a result uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
     /// Samples, with histograms by their weight.
@@ -23,26 +23,26 @@ pub struct Footprint {
     pub bytes: usize,
 }
 
-/// More would be held than the budget allows.
+/// Error for a query that would exceed its budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OverBudget {
-    /// Whatever else the node does.
+    /// The query exceeds its sample limit, regardless of the node's load.
     #[error("the query needs more than {samples_max} samples in memory at once")]
     Samples {
-        /// The most that may be.
+        /// The sample limit.
         samples_max: usize,
     },
-    /// Of memory.
+    /// The query exceeds its memory limit.
     #[error(
         "the query needs more than {} MiB of memory for its series (tenant setting query_memory_max): select fewer \
          series, or a shorter time",
         bytes_max >> 20
     )]
     Bytes {
-        /// The most that may be.
+        /// The memory limit in bytes.
         bytes_max: usize,
     },
-    /// Together with all other requests.
+    /// The memory pool that all requests share is exhausted.
     #[error(transparent)]
     Memory(#[from] OutOfMemory),
 }
@@ -55,15 +55,15 @@ impl std::ops::AddAssign for Footprint {
 }
 
 impl SampleBudget {
-    /// Nothing is held yet.
+    /// Creates an unused budget.
     pub fn new(samples_max: usize, bytes_max: usize, memory: &Memory) -> Self {
         Self { samples_max, bytes_max, held: AtomicUsize::new(0), memory: memory.take_nothing() }
     }
 
-    /// Counts more as held.
+    /// Charges `more` to the budget.
     ///
     /// # Errors
-    /// [`OverBudget`]: it must not be kept.
+    /// [`OverBudget`]: the caller must drop the data.
     pub fn grow(&self, more: Footprint) -> Result<(), OverBudget> {
         let before = self.held.fetch_add(more.samples, Ordering::Relaxed);
         if before.saturating_add(more.samples) > self.samples_max {
@@ -75,7 +75,7 @@ impl SampleBudget {
         Ok(self.memory.grow(more.bytes)?)
     }
 
-    /// How many samples are held.
+    /// The number of samples that the query holds.
     pub fn held(&self) -> usize {
         self.held.load(Ordering::Relaxed)
     }

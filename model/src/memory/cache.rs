@@ -1,14 +1,15 @@
-//! A cache bounded by bytes: what was not used since it came up for removal goes first (second chance).
+//! A cache with a size limit in bytes and second-chance eviction.
 
 use std::borrow::Borrow;
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 
-/// Values that can be found out again, by key.
+/// Key-value cache with a size limit in bytes. An entry that was used since its last turn for eviction gets a
+/// second chance.
 #[derive(Debug)]
 pub struct Cache<K, V> {
     entries: HashMap<K, Entry<V>>,
-    /// Every key once, in the order in which they come up for removal.
+    /// The eviction queue. It contains every key once.
     order: VecDeque<K>,
     bytes: usize,
     bytes_max: usize,
@@ -22,12 +23,12 @@ struct Entry<V> {
 }
 
 impl<K: Clone + Eq + Hash, V> Cache<K, V> {
-    /// Holds at most so many bytes of values.
+    /// Creates a cache that holds at most `bytes_max` bytes of values.
     pub fn new(bytes_max: usize) -> Self {
         Self { entries: HashMap::new(), order: VecDeque::new(), bytes: 0, bytes_max }
     }
 
-    /// The value, if it is still there.
+    /// Returns the cached value and marks it as used.
     pub fn get<Q: Eq + Hash + ?Sized>(&mut self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -37,12 +38,13 @@ impl<K: Clone + Eq + Hash, V> Cache<K, V> {
         Some(&entry.value)
     }
 
-    /// Whether a value of so many bytes is remembered: one that takes more than a quarter would replace too many others.
+    /// Whether the cache accepts a value of this size. A value above a quarter of the capacity would evict
+    /// too many others.
     pub fn takes(&self, bytes: usize) -> bool {
         bytes <= self.bytes_max / 4
     }
 
-    /// Remembers a value of about so many bytes, if the cache takes it.
+    /// Inserts a value with an approximate size of `bytes`, unless it is too large for the cache.
     pub fn insert(&mut self, key: K, value: V, bytes: usize) {
         if !self.takes(bytes) {
             return;

@@ -1,4 +1,4 @@
-//! The marker by which Prometheus ends a series.
+//! Prometheus's stale marker, which ends a series.
 
 /// The bits of the NaN that marks a series as stale (Prometheus, `model/value`).
 pub const STALE_NAN_BITS: u64 = 0x7ff0_0000_0000_0002;

@@ -1,65 +1,69 @@
-//! Series of which samples were left out, because whoever reads them does not need each sample.
+//! Types for downsampled reads: the windows that a query evaluates, and the samples that were omitted because
+//! it does not need them.
 
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-/// The times at which a reader looks at a series: windows `(end - range, end]`.
+/// The time windows `(end - range, end]` in which a query evaluates a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Windows {
     /// End of the first window, in milliseconds.
     pub first_ms: i64,
-    /// End of the last one.
+    /// End of the last window.
     pub last_ms: i64,
-    /// Distance of their ends; 0 if there is one window.
+    /// Distance between the window ends; 0 if there is one window.
     pub step_ms: i64,
-    /// How long they are; 0 if the reader wants the newest sample at each end.
+    /// Length of each window; 0 if the query needs only the newest sample at each end.
     pub range_ms: i64,
-    /// What the reader wants to know of samples that it does not see.
+    /// The aggregate that the query needs of the omitted samples.
     pub figure: Option<Figure>,
 }
 
-/// What can be known of samples without seeing them.
+/// An aggregate of the omitted samples in a gap between two stored samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Figure {
-    /// Their sum.
+    /// The sum of the values.
     Sum,
-    /// How often the value changed, from the sample before them to the one after them.
+    /// The number of value changes, from the sample before the gap to the sample after it.
     Changes,
-    /// The smallest.
+    /// The smallest value.
     Min,
-    /// The largest.
+    /// The largest value.
     Max,
-    /// What falls took from a counter, from the sample before them to the one after them.
+    /// The amount that a counter lost through resets, from the sample before the gap to the sample after it.
     Lost,
-    /// How often a counter fell, from the sample before them to the one after them.
+    /// The number of counter resets, from the sample before the gap to the sample after it.
     Resets,
-    /// Each of their values: whoever wants that reads all samples, if they are there.
+    /// Every value. A query that needs this reads the raw samples, if they still exist.
     Values,
 }
 
 impl Figure {
-    /// Stands for one that is not known. No sum is this one NaN.
+    /// Marker for an aggregate that is not known. No sum produces this NaN.
     pub const UNKNOWN: f64 = f64::from_bits(0xfff8_5a70_0000_0001);
 
-    /// Whether nobody knows it without all samples.
+    /// Whether the aggregate is unknown and can only be computed from the raw samples.
     pub fn is_unknown(figure: f64) -> bool {
         figure.to_bits() == Self::UNKNOWN.to_bits()
     }
 }
 
-/// What lies between the samples of a series. Nothing is left out if it is empty.
+/// Describes the samples that were omitted between the returned samples of a series. Empty if none were
+/// omitted.
 #[derive(Clone, Debug, Default)]
 pub struct LeftOut {
-    /// How many floats were left out before each, parallel to the times of the floats.
+    /// The number of omitted samples before each returned sample, parallel to the timestamps.
     pub counts: Vec<u32>,
-    /// What the reader wanted to know of them, parallel, or empty if it was nothing.
+    /// The requested aggregate of each gap, parallel to `counts`. Empty if the query requested none.
     pub figures: Vec<f64>,
-    /// Copies of the series differ where samples were left out: all of them must be read.
+    /// Whether copies of the series differ in a range with omitted samples. The raw samples must then be
+    /// read.
     pub differs: bool,
-    /// Times at which the reader looks, but of which too little is left to tell what all samples would.
+    /// The evaluated times at which the remaining data is too coarse to give the same result as the raw
+    /// samples.
     pub resolutions: Resolutions,
-    /// Where the reader needs samples of an archive that did not answer.
+    /// The time range in which the query needs samples from an archive that was unavailable.
     pub unread: Unread,
 }
 
@@ -68,41 +72,41 @@ pub struct LeftOut {
 pub struct Unread(pub Option<(i64, i64)>);
 
 impl Unread {
-    /// The span that covers both.
+    /// Returns the smallest range that covers both.
     #[must_use]
     pub fn join(self, other: Self) -> Self {
         Self(self.0.into_iter().chain(other.0).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))))
     }
 }
 
-/// How fine the samples are that are left of old times, when retention took the others.
+/// The resolution of the downsampled data that remains after retention has deleted the raw samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Resolution {
-    /// The edges of periods of this length are left, in milliseconds.
+    /// The downsampling period in milliseconds. The samples at the period boundaries remain.
     pub period_ms: i64,
-    /// Up to this time.
+    /// The time up to which this resolution applies.
     pub until_ms: i64,
 }
 
-/// Resolutions of several times, each at most once. Few periods are in use.
+/// The resolutions of several time ranges, with at most one entry per period. Only a few periods are in use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Resolutions([Resolution; 3]);
 
 impl Resolutions {
-    /// All samples are there.
+    /// No downsampling: all samples are available.
     pub const NONE: Self = Self([Resolution { period_ms: 0, until_ms: 0 }; 3]);
 
-    /// Whether all samples are there, as far as they are needed.
+    /// Whether all samples that the query needs are available.
     pub fn is_empty(&self) -> bool {
         self.iter().next().is_none()
     }
 
-    /// Each of them.
+    /// Iterates over the resolutions.
     pub fn iter(&self) -> impl Iterator<Item = Resolution> + use<> {
         self.0.into_iter().filter(|resolution| resolution.period_ms > 0)
     }
 
-    /// Adds one. Of equal periods, the later time counts.
+    /// Adds a resolution. For equal periods, the later end time wins.
     pub fn add(&mut self, new: Resolution) {
         let mut places = self.0.iter_mut();
         let place = places.find(|known| known.period_ms == new.period_ms || known.period_ms == 0);
@@ -112,19 +116,19 @@ impl Resolutions {
         }
     }
 
-    /// Adds those of others.
+    /// Adds all resolutions of `others`.
     pub fn join(&mut self, others: &Self) {
         others.iter().for_each(|resolution| self.add(resolution));
     }
 
-    /// Removes those that end before a time.
+    /// Removes the resolutions that end before `time`.
     pub(super) fn forget_before(&mut self, time: i64) {
         let later = self.iter().filter(|resolution| time <= resolution.until_ms);
         *self = Self::NONE;
         later.for_each(|resolution| self.add(resolution));
     }
 
-    /// Whether nothing of `others` is coarser, or of later times.
+    /// Whether `others` has no resolution that is coarser or that ends later.
     pub fn cover(&self, others: &Self) -> bool {
         let mut joined = *self;
         joined.join(others);
@@ -152,19 +156,19 @@ impl Resolutions {
 }
 
 impl Windows {
-    /// For a reader that wants each sample from one time to another.
+    /// Returns a single window that needs every sample from `first_ms` to `last_ms`.
     pub fn of_each_sample(first_ms: i64, last_ms: i64) -> Self {
         let range_ms = last_ms.saturating_sub(first_ms).saturating_add(1);
         Self { first_ms: last_ms, last_ms, step_ms: 0, range_ms, figure: Some(Figure::Values) }
     }
 
-    /// How many windows there are.
+    /// The number of windows.
     pub fn count(&self) -> i64 {
         let span = self.last_ms.saturating_sub(self.first_ms);
         span.checked_div(self.step_ms).map_or(1, |steps| steps.saturating_add(1))
     }
 
-    /// The ends of windows from one time to another, both inclusive.
+    /// Iterates over the window ends from `from_ms` to `to_ms`, both inclusive.
     pub fn ends_between(&self, from_ms: i64, to_ms: i64) -> impl Iterator<Item = i64> + use<> {
         let (first, step) = (self.first_ms, self.step_ms.max(1));
         let before = from_ms.saturating_sub(first).max(0);
@@ -176,12 +180,12 @@ impl Windows {
 }
 
 impl LeftOut {
-    /// Whether nothing is left out.
+    /// Whether no samples were omitted.
     pub fn is_empty(&self) -> bool {
         self.counts.is_empty()
     }
 
-    /// Nothing is left out any more.
+    /// Resets the description to no omitted samples.
     pub fn clear(&mut self) {
         self.counts.clear();
         self.figures.clear();
@@ -190,7 +194,7 @@ impl LeftOut {
         self.unread = Unread::default();
     }
 
-    /// Nothing is left out of the samples behind those that this describes. There are `len` in all.
+    /// Pads the columns with zeros to `len` samples, unless they are empty.
     pub fn extend_to(&mut self, len: usize) {
         if !self.is_empty() {
             self.counts.resize(len, 0);
@@ -200,7 +204,7 @@ impl LeftOut {
         }
     }
 
-    /// Adds what `other` says of some samples, behind `len` others.
+    /// Appends the entries of `other` in `range`, after padding the columns to `len` samples.
     pub fn add(&mut self, len: usize, other: &Self, range: Range<usize>) {
         if range.is_empty() {
             return;
@@ -213,12 +217,13 @@ impl LeftOut {
         }
     }
 
-    /// Behind how many samples nothing is left out.
+    /// The number of samples up to and including the last one that follows a gap.
     fn reach(&self) -> usize {
         self.counts.iter().rposition(|count| *count > 0).map_or(0, |last| last + 1)
     }
 
-    /// What is left out of two copies of a series together, each with its times and values: that which both leave out.
+    /// Combines the descriptions of two copies of a series, each given with its timestamps and values. Sets
+    /// `differs` unless the copies are equal up to the last gap.
     pub(super) fn join<T: PartialEq>(
         &self,
         (times, values): (&[i64], impl Iterator<Item = T>),

@@ -1,17 +1,19 @@
-//! The union of two versions of a series, of which either may be downsampled.
+//! The union of two versions of a series, either of which may be downsampled.
 //!
-//! Downsampling leaves gaps: between two stored samples, only the number of the others is known. So a sample of one version that lies in a
-//! gap of the other cannot be told from a duplicate. Wherever the versions overlap in time, the one that counts more samples is taken.
-//! Everything else is taken from both. Merging the same samples again therefore changes nothing.
+//! Downsampling leaves gaps: between two stored samples, only the number of omitted samples is known. So a
+//! sample of one version that lies in a gap of the other cannot be distinguished from a duplicate. Wherever
+//! the versions overlap in time, the version that counts more samples wins. Everything else is taken from
+//! both. Merging the same samples again therefore changes nothing.
 
 use std::ops::Range;
 
 use super::{Figure, LeftOut, SeriesColumns};
 
-/// The times of stored samples, and how many samples were left out before each. Missing counts are zero.
+/// The timestamps of stored samples, and the number of omitted samples before each. Missing counts are zero.
 pub type SampleTimes<'a> = (&'a [i64], &'a [u32]);
 
-/// The pieces of the union in the order of time: which version, and which of its samples. With equal counts, the first version is taken.
+/// Returns the pieces of the union in time order, each as a version index and a range of that version's
+/// samples. With equal counts, the first version wins.
 pub fn union_pieces(versions: [SampleTimes<'_>; 2]) -> Vec<(usize, Range<usize>)> {
     let left_out =
         |version: usize, at: usize| versions[version].1.get(at).map_or(0, |count| u64::from(*count));
@@ -21,7 +23,7 @@ pub fn union_pieces(versions: [SampleTimes<'_>; 2]) -> Vec<(usize, Range<usize>)
         let (from, mut counts) = (at, [0, 0]);
         while let Some(version) = (0..2).find(|version| next(*version, at).is_some_and(|time| time <= until))
         {
-            // One sample, and all that gaps connect with it.
+            // Consume one sample, and all following samples that gaps connect to it.
             counts[version] += 1;
             at[version] += 1;
             while left_out(version, at[version]) > 0 {
@@ -39,7 +41,8 @@ pub fn union_pieces(versions: [SampleTimes<'_>; 2]) -> Vec<(usize, Range<usize>)
     pieces
 }
 
-/// The samples of a union, each with its time, the count before it, and the figure of that gap.
+/// The samples of a union, each with its timestamp, the number of omitted samples before it, and the
+/// aggregate of that gap.
 struct Chosen {
     samples: Vec<(i64, u32, f64)>,
     has_figures: bool,
@@ -66,7 +69,7 @@ impl Chosen {
         Self { samples, has_figures: versions.iter().any(|(_, left_out)| !left_out.figures.is_empty()) }
     }
 
-    /// Removes all other samples from columns that have those of both versions.
+    /// Reduces columns that hold the samples of both versions to the samples of the union.
     fn apply<T>(self, times: &mut Vec<i64>, values: &mut Vec<T>, left_out: &mut LeftOut) {
         let place = |time: &i64| self.samples.binary_search_by_key(time, |(time, ..)| *time).ok();
         let mut all = times.iter();
@@ -82,7 +85,7 @@ impl Chosen {
 }
 
 impl SeriesColumns {
-    /// Whether samples were left out.
+    /// Whether any samples were omitted.
     pub fn has_gaps(&self) -> bool {
         self.left_out.counts.iter().chain(&self.histograms.left_out.counts).any(|count| *count > 0)
     }
@@ -97,14 +100,15 @@ impl SeriesColumns {
         self.merge_histograms(&others.timestamps, &others.values);
         self.left_out.resolutions.join(&other.resolutions());
         self.left_out.unread = self.left_out.unread.join(other.left_out.unread);
-        // Readers note resolutions with the floats, also those of histograms.
+        // Reads record all resolutions with the floats, including those of histograms.
         self.histograms.left_out.resolutions.join(&self.left_out.resolutions);
         floats.apply(&mut self.timestamps, &mut self.values, &mut self.left_out);
         let own = &mut self.histograms;
         histograms.apply(&mut own.timestamps, &mut own.values, &mut own.left_out);
     }
 
-    /// Removes the samples outside of a time range. With `keeps_gap`, a gap that the start cuts keeps the sample at which it begins.
+    /// Removes the samples outside of a time range. With `keeps_gap`, if `first_ms` falls into a gap, the
+    /// sample before that gap is kept.
     pub fn clip(&mut self, first_ms: i64, last_ms: i64, keeps_gap: bool) {
         fn clip<T>(column: &mut Vec<T>, kept: &Range<usize>) {
             column.truncate(kept.end);
