@@ -1,14 +1,16 @@
-//! How a cluster forms: one node, the founder, creates the placement once, and the others fetch it.
+//! Cluster formation rules: one node, the bootstrap node, creates the placement once, and the others fetch
+//! it.
 //!
-//! The founder is the live member with the smallest id. It forms the cluster only if every other live member
-//! agrees ([`agrees`]): each must see the same founder, and no member that the founder does not see. So neither
-//! the order of the join lists nor the order of the starts matters. A node without a join list forms a cluster
-//! alone. The rules are pure: they take what gossip reports and return what to do now.
+//! The bootstrap node is the live member with the smallest id. It forms the cluster only if every other live
+//! member agrees ([`check_formation_proposal`]): each must see the same bootstrap node, and no member that
+//! the bootstrap node does not see. Therefore neither the order of the join lists nor the start order
+//! matters. A node without a join list forms a cluster alone. The rules are pure functions of the gossip
+//! state.
 //!
-//! Invariants: a node never forms a placement if it has one, if it knows of a node that has one, or if some live
-//! member has not reported yet whether it has one. So a founder that lost its disk fetches the old placement
-//! instead of forming a second cluster. A node that is not alive when the cluster forms owns no shards until some
-//! move to it.
+//! Invariants: a node never forms a placement if it has one, if it knows of a node that has one, or if some
+//! live member has not reported yet whether it has one. So a bootstrap node that lost its disk fetches the
+//! old placement instead of forming a second cluster. A node that is not alive when the cluster forms owns no
+//! shards until some move to it.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -16,13 +18,13 @@ use std::time::Duration;
 
 use crate::{Liveness, Member, MemberState, NodeId, PlacementMember};
 
-/// How long enough members must have been alive, if some of the join list are missing.
+/// How long enough members must have been alive before the cluster forms without the rest of the join list.
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// What the rule looks at.
+/// Input of the formation rules.
 #[derive(Clone, Debug)]
 pub struct FormationView<'a> {
-    /// Time since start, of the same clock as the members' `since`.
+    /// Time since the process started, on the same clock as the members' `since`.
     pub now: Duration,
     /// This node.
     pub me: &'a Member,
@@ -30,26 +32,26 @@ pub struct FormationView<'a> {
     pub placement_version: u64,
     /// The resolved gossip addresses of the join list, in any order.
     pub join: &'a [SocketAddr],
-    /// Least number of members of a new cluster; 0: the operator has not set it.
+    /// Minimum number of members of a new cluster, or 0 if the operator has not set it.
     pub expected: usize,
-    /// Replicas that each shard shall have.
+    /// Number of replicas of each shard.
     pub replication_factor: u8,
     /// All members that gossip knows ([`crate::Membership::members`]), including this node.
     pub members: Vec<&'a MemberState>,
 }
 
 impl FormationView<'_> {
-    /// How many members a new cluster needs. This includes a majority of the join list, so that a founder that
-    /// lost its disk and sees no other node does not start a new cluster.
+    /// Returns the number of members that a new cluster needs. This includes a majority of the join list, so
+    /// that a bootstrap node that lost its disk and sees no other node does not start a new cluster.
     pub fn wanted(&self) -> usize {
         usize::from(self.replication_factor).max(self.join.len() / 2 + 1).max(self.expected)
     }
 }
 
-/// What to do now.
+/// The next step of cluster formation for this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FormationDecision {
-    /// Nothing: this node holds a placement.
+    /// This node already holds a placement.
     Formed,
     /// Wait; decide again when something changes or a second has passed.
     Wait(WaitReason),
@@ -59,21 +61,21 @@ pub enum FormationDecision {
     Pull(Vec<Member>),
 }
 
-/// Why a node without a placement waits.
+/// The reason why a node without a placement is waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
-    /// Another member is the founder, and has not formed the cluster yet.
+    /// Another member is the bootstrap node, and has not formed the cluster yet.
     ForFounder(NodeId),
-    /// This node is the founder and needs more members.
+    /// This node is the bootstrap node and needs more members.
     ForMembers {
-        /// How many are alive.
+        /// Number of live members.
         alive: usize,
-        /// How many are needed at least.
+        /// Minimum number of members.
         wanted: usize,
     },
-    /// This node is the founder and waits a few seconds for the rest of the join list.
+    /// This node is the bootstrap node and waits a few seconds for the rest of the join list.
     ForStragglers,
-    /// This node is the founder, and some member has not reported yet whether it has a placement.
+    /// This member has not reported yet whether it has a placement.
     ForWord(Member),
 }
 
@@ -92,7 +94,7 @@ impl fmt::Display for WaitReason {
     }
 }
 
-/// The rule.
+/// Decides whether this node forms the cluster, fetches its placement, or waits.
 pub fn decide(view: &FormationView<'_>) -> FormationDecision {
     if view.placement_version > 0 {
         return FormationDecision::Formed;
@@ -126,13 +128,13 @@ pub fn decide(view: &FormationView<'_>) -> FormationDecision {
     FormationDecision::Wait(WaitReason::ForStragglers)
 }
 
-/// The living member whose id comes first.
+/// Returns the live member with the smallest id.
 fn founder<'a>(view: &FormationView<'a>) -> Option<&'a NodeId> {
     let alive = view.members.iter().filter(|state| state.liveness == Liveness::Alive);
     alive.map(|state| &state.member.id).min()
 }
 
-/// Whether this node agrees that `candidate` forms a cluster of these members. The error gives the reason.
+/// Checks whether this node agrees that `candidate` forms a cluster of `members`. The error gives the reason.
 pub fn agrees(view: &FormationView<'_>, candidate: &NodeId, members: &[NodeId]) -> Result<(), String> {
     let me = &view.me.id;
     if view.placement_version > 0 {

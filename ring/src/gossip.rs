@@ -1,4 +1,4 @@
-//! Who is there: members, and the packets by which they hear of each other.
+//! Gossip-based membership: members, the SWIM protocol, and its packet format and encryption.
 
 pub(crate) mod action;
 pub(crate) mod encryption;

@@ -1,7 +1,7 @@
-//! Names and numbers of the cluster: nodes, zones, generations, clusters, epochs.
+//! Identifier types of the cluster: node ids, zones, generations, cluster ids and epochs.
 //!
-//! A node's or zone's name ends up in packets, metrics, file names and logs. It is checked once, here,
-//! and travels as a [`NodeId`] or [`Zone`] from then on; deserialising checks it again.
+//! Node and zone names end up in packets, metrics, file names and logs. They are validated once, here, and
+//! passed around as a [`NodeId`] or [`Zone`]. Deserialisation validates them again.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use uuid::Uuid;
 /// Longest node or zone name, in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 63;
 
-/// What an operator calls a node: 1 to 63 of `[a-zA-Z0-9._-]`, starting with a letter or digit.
+/// The name of a node: 1 to 63 of `[a-zA-Z0-9._-]`, starting with a letter or digit.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeId(Arc<str>);
 
-/// Nodes of one zone may fail together (a rack, a data centre). Same rule for names as [`NodeId`].
+/// A failure domain, such as a rack or a data centre. Names follow the same rule as [`NodeId`].
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Zone(Arc<str>);
@@ -26,22 +26,22 @@ pub struct Zone(Arc<str>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Generation(pub Uuid);
 
-/// Which cluster; drawn when the cluster forms.
+/// Identifies a cluster. It is generated randomly when the cluster forms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub Uuid);
 
-/// Version of one shard's record. Replicas refuse requests with a lower one.
+/// Version of one shard's record. Replicas reject requests with a lower epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Epoch(pub u64);
 
-/// Why a string names no node and no zone.
+/// Error for an invalid node or zone name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid name {name:?}: expected 1 to {NAME_BYTES_MAX} of a-z, A-Z, 0-9, '.', '_' and '-', starting \
      with a letter or digit"
 )]
 pub struct InvalidName {
-    /// The offending text, shortened to 80 characters.
+    /// The invalid name, truncated to 80 characters.
     pub name: String,
 }
 
@@ -55,24 +55,24 @@ fn check_name(name: &str) -> Result<Arc<str>, InvalidName> {
 }
 
 impl NodeId {
-    /// Checks `name` and makes it a node id.
+    /// Validates `name` and returns it as a node id.
     pub fn new(name: &str) -> Result<Self, InvalidName> {
         check_name(name).map(Self)
     }
 
-    /// The name as text.
+    /// Returns the name.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
 impl Zone {
-    /// Checks `name` and makes it a zone.
+    /// Validates `name` and returns it as a zone.
     pub fn new(name: &str) -> Result<Self, InvalidName> {
         check_name(name).map(Self)
     }
 
-    /// The name as text.
+    /// Returns the name.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -82,7 +82,7 @@ impl Epoch {
     /// The epoch of every shard when the cluster forms.
     pub const FIRST: Self = Self(1);
 
-    /// The epoch of the record that follows.
+    /// Returns the following epoch.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)

@@ -1,18 +1,21 @@
-//! Who is there and who owns what.
+//! Cluster membership and shard placement, as state machines without IO.
 //!
-//! * [`NodeId`], [`Zone`], [`Generation`], [`ClusterId`], [`Epoch`]: names and numbers.
-//! * [`Membership`]: the live members, by gossip in encrypted packets ([`KeyRing`], [`DropReason`]).
-//! * [`Placement`], [`ShardRecord`], [`fence`]: the owners of shards, and the check that refuses outdated
-//!   requests.
-//! * [`ClusterMeta`], [`ShardMeta`]: the replicated state of the cluster and of each shard; [`Placement::plan`]:
-//!   the moves that a changed member list requires; [`Rebalance`]: which of them comes next; [`Taking`],
-//!   [`Leaving`]: how a node receives a shard, and when it deletes its copy of one that moved away;
-//!   [`Comparing`]: how replicas catch up on missing samples; [`Shepherd`]: when Raft groups elect leaders.
-//! * [`Tenants`]: the tenant settings; [`Subset`]: the shards of a tenant; [`Keys`]: the API keys, and what each allows.
-//! * [`decide`]: how a new cluster forms its placement.
+//! - [`NodeId`], [`Zone`], [`Generation`], [`ClusterId`], [`Epoch`]: identifiers.
+//! - [`Membership`]: tracks live members by gossip in encrypted packets ([`KeyRing`], [`DropReason`]).
+//! - [`Placement`], [`ShardRecord`], [`fence`]: the owners of shards, and the check that rejects requests
+//!   with an outdated epoch.
+//! - [`ClusterMeta`], [`ShardMeta`]: the replicated state of the cluster and of each shard.
+//! - [`Placement::plan`], [`RebalanceAction`]: the moves that a changed member list requires, and their
+//!   scheduling.
+//! - [`IncomingMove`], [`ReplicaCleanup`]: receiving a shard, and deleting the copy of a shard that moved
+//!   away.
+//! - [`RepairRound`]: comparing replicas and copying missing samples.
+//! - [`RaftReconciler`]: decides when Raft groups elect leaders.
+//! - [`TenantConfigs`], [`ShuffleShard`], [`ApiKeys`]: tenant settings, the shards of a tenant, and API keys.
+//! - [`decide_formation`]: decides how a new cluster forms its placement.
 //!
-//! This crate does no IO. Its callers pass in the time and random numbers, so a test can replay a whole cluster
-//! from one seed (`tests/it/`).
+//! Callers pass in the time and random numbers, so a test can replay a whole cluster from one seed
+//! (`tests/it/`).
 
 mod formation;
 mod gossip;

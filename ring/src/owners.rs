@@ -1,4 +1,4 @@
-//! Who should own what, and which moves lead there.
+//! Shard ownership: the desired placement, shuffle sharding, and the planning of moves.
 
 pub(crate) mod placement;
 pub(crate) mod plan;

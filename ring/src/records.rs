@@ -1,4 +1,5 @@
-//! What Raft groups decide, and what follows from it for a node.
+//! State that Raft groups replicate, and the per-node state machines for moves and repair that follow from
+//! it.
 
 pub(crate) mod archive;
 pub(crate) mod cluster_meta;

@@ -1,58 +1,60 @@
-//! Decides when Raft groups elect leaders, because Raft's own timers are off.
+//! The Raft reconciler, which decides when groups elect leaders. Raft's own timers are disabled.
 //!
-//! Gossip reports the live nodes. If a group's leader does not answer any more, the group's voters ask for votes
-//! in turn; the group's number determines the first one. A wrong report costs an election, but never breaks a
-//! decision. After an election in vain, a voter waits for a random time before the next one, so that voters do not
-//! ask in step. A voter that has seen a longer log waits longer: each of its elections would raise the term and make the
-//! next election of the other voter fail too.
+//! Gossip reports the live nodes. If a group's leader is down, the voters campaign in turn; the group's
+//! number determines the first one. A wrong report costs an election, but never affects safety. After a
+//! failed election, a voter backs off for a random time, so that voters do not campaign in lockstep. A voter
+//! that has seen a longer log waits longer, because each of its elections would raise the term and make the
+//! other voter's next election fail too.
 //!
-//! Pure: times count from some start, and random numbers are passed in. Nodes
-//! (`cluster/src/metadata/shepherd.rs`) and the simulator (`replication/tests/sim/node/raft.rs`) carry out what
-//! [`Shepherd::look_at`] returns.
+//! The code is pure: times count from an arbitrary start, and random numbers are passed in. Nodes
+//! (`cluster/src/metadata/reconciler.rs`) and the simulator (`replication/tests/sim/node/raft.rs`) carry out
+//! the action that [`RaftReconciler::reconcile`] returns.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-/// How long a group may be without a leader before its first voter asks for votes; the next one waits a turn longer.
+/// The delay between the campaigns of consecutive voters of a leaderless group.
 const TURN: Duration = Duration::from_millis(1000);
-/// How long a leader that does not hold the shard any more may take to hand over.
+/// How long a leader that no longer holds the shard may take to transfer leadership.
 const HAND_OVER: Duration = Duration::from_secs(5);
-/// Shortest pause after an election in vain: for this long, voters that have heard a leader vote for nobody else.
+/// Minimum backoff after a failed election. For this long, voters that have heard from a leader grant no
+/// other votes.
 const PAUSE_MIN: Duration = Duration::from_millis(2000);
-/// Longest such pause.
+/// Maximum backoff after a failed election.
 const PAUSE_MAX: Duration = Duration::from_millis(6000);
-/// Pause of a voter that has seen a longer log. The other voter needs two elections: one to learn the term, and one to win.
+/// Backoff of a voter that has seen a longer log. The other voter needs two elections: one to learn the term,
+/// and one to win.
 const PAUSE_WITH_SHORT_LOG: Duration = PAUSE_MAX.saturating_mul(2).saturating_add(TURN).saturating_add(TURN);
 
-/// A group as one of its nodes sees it.
+/// The state of a Raft group as observed by one of its nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct Sight<'a, V> {
-    /// Its number.
+    /// The group's number.
     pub group: u32,
-    /// Who votes.
+    /// The group's voters.
     pub voters: &'a BTreeSet<V>,
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub leader: Option<V>,
-    /// Whether it thinks that it does.
+    /// Whether this node considers itself the leader.
     pub leads: bool,
-    /// If so: who has not confirmed all of its log.
+    /// On the leader: the nodes that have not acknowledged its whole log.
     pub lagging: &'a BTreeSet<V>,
     /// Whether the leader is another node that should have handed over by now.
     pub hands_over: bool,
 }
 
-/// What a node does about a group.
+/// The action that a node takes for a Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Care {
-    /// All is well, or it is another one's turn.
+    /// The group is healthy, or another voter should campaign first.
     Nothing,
     /// This node leads: send the others the entries that they miss, and check that it still leads.
     Resend,
-    /// Ask the other voters to let it lead.
+    /// Start an election.
     AskForVotes,
 }
 
-/// The state that a node keeps of its groups between two looks.
+/// Tracks leaderless groups and overdue leadership transfers between reconciliation passes.
 #[derive(Debug, Default)]
 pub struct Shepherd {
     leaderless: HashMap<u32, Leaderless>,
@@ -60,11 +62,11 @@ pub struct Shepherd {
     handing_over: HashMap<u32, Duration>,
 }
 
-/// A group without a leader.
+/// Election state of a group without a leader.
 #[derive(Clone, Copy, Debug)]
 struct Leaderless {
     since: Duration,
-    /// Not before this are votes asked for again.
+    /// The earliest time of the next campaign.
     rests_until: Duration,
 }
 
@@ -73,7 +75,7 @@ impl Leaderless {
         Self { since: now, rests_until: now }
     }
 
-    /// Whether the voter at this place of the order should ask for votes now. `draw`: returns a random number.
+    /// Returns whether the voter with this rank should campaign now. `random` returns a random number.
     fn should_ask(&mut self, now: Duration, place: u32, draw: impl FnOnce() -> u16) -> bool {
         if now < self.since + TURN * place || now < self.rests_until {
             return false;
@@ -85,8 +87,8 @@ impl Leaderless {
 }
 
 impl Shepherd {
-    /// What `me` does about a group at `now`. `answers`: whether a voter is alive with its known disk, according
-    /// to gossip; `draw`: returns a random number.
+    /// Returns the action of node `me` for a group at `now`. `is_alive` reports whether gossip sees a voter
+    /// alive with its known disk. `random` returns a random number.
     pub fn look_at<V: Copy + Ord>(
         &mut self,
         now: Duration,
@@ -120,7 +122,8 @@ impl Shepherd {
         }
     }
 
-    /// A leader that should have handed over may have left the group without knowing that it led.
+    /// Returns false if a leadership transfer has timed out. The old leader may have left the group without
+    /// knowing that it was the leader.
     fn is_in_time<V>(&mut self, now: Duration, sight: &Sight<'_, V>) -> bool {
         if !sight.hands_over {
             self.handing_over.remove(&sight.group);
@@ -130,7 +133,7 @@ impl Shepherd {
     }
 }
 
-/// The place of a voter in the order of a group: 0 is first. Voters that do not answer have none.
+/// Returns a voter's rank in the group's campaign order, where 0 is first. Voters that are down are skipped.
 fn place<V: Copy + Ord>(group: u32, me: V, voters: &BTreeSet<V>, answers: impl Fn(V) -> bool) -> u32 {
     let alive: Vec<V> = voters.iter().copied().filter(|voter| *voter == me || answers(*voter)).collect();
     let turn = usize::try_from(group).unwrap_or_default() % alive.len().max(1);
@@ -138,7 +141,7 @@ fn place<V: Copy + Ord>(group: u32, me: V, voters: &BTreeSet<V>, answers: impl F
     u32::try_from((place + alive.len() - turn) % alive.len().max(1)).unwrap_or_default()
 }
 
-/// Whether this voter creates the group: one of the live voters does.
+/// Returns whether `me` is the live voter that creates the group.
 pub fn founds<V: Copy + Ord>(group: u32, me: V, voters: &BTreeSet<V>, answers: impl Fn(V) -> bool) -> bool {
     let turn = usize::try_from(group).unwrap_or_default() % voters.len().max(1);
     let mut in_turn = voters.iter().cycle().skip(turn).take(voters.len());
@@ -173,7 +176,7 @@ mod tests {
             }
         }
         assert_eq!((asked[0][0], asked[1][0]), (0, 2), "the second one's turn is a second later");
-        // Whoever could be elected needs one election in which the other keeps still.
+        // An electable voter needs one election during which the other does not campaign.
         let alone = asked[0].iter().filter(|tick| !asked[1].contains(tick)).count();
         assert!(alone > asked[0].len() / 2, "{alone} of {}", asked[0].len());
         let pauses = asked[0].windows(2).map(|pair| look_every * (pair[1] - pair[0]));

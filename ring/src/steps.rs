@@ -1,14 +1,15 @@
-//! Named steps of moves, alerts and the archive: the points at which tests crash a node.
+//! Names of the failpoints in moves, alerting and archiving, at which tests crash a node.
 //!
-//! `cluster/src/steps.rs` kills a process at one of them. All steps are in [`STEPS`], so that a test can go
-//! through them.
+//! `cluster/src/failpoints.rs` kills the process at one of them. They are listed here so that tests can
+//! iterate over them.
 
-/// Who passes a step.
+/// The role of the node that reaches a failpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Participant {
     /// The leader of the member list, which begins moves.
     Rebalancer,
-    /// The leader of the shard's Raft group, which decides the steps of its record and follows it with the voters.
+    /// The leader of the shard's Raft group, which commits the steps of its record and updates the voters to
+    /// match.
     GroupLeader,
     /// The node that gets the slot, which drives the move.
     Target,
@@ -16,11 +17,11 @@ pub enum Participant {
     Source,
 }
 
-/// All steps, about in the order in which a move passes them.
+/// The failpoints of a move, roughly in the order in which they are reached.
 ///
-/// A step of a record is `asked` for and `decided` on the node that asks. It is `committed` on the group's
-/// leader, before that tells other nodes, and `adopted` on the node that asked, before that tells other nodes.
-/// `voters` are those of the shard's group, and the `metadata voters` are those of the member list.
+/// A step of a record is `asked` and `decided` on the proposing node. It is `committed` on the group's leader
+/// and `adopted` on the proposing node, in both cases before other nodes are notified. `voters` refers to the
+/// shard's group, and `metadata voters` to the group of the member list.
 pub const STEPS: &[(&str, Participant)] = &[
     ("metadata voters: learner added", Participant::Rebalancer),
     ("metadata voters: joint", Participant::Rebalancer),
@@ -49,11 +50,11 @@ pub const STEPS: &[(&str, Participant)] = &[
     ("clean: dropped", Participant::Source),
 ];
 
-/// The steps of an object on its way to the archive, all on the leader of the shard's Raft group.
+/// The failpoints of an archive upload, all on the leader of the shard's Raft group.
 pub const ARCHIVE_STEPS: &[&str] =
     &["archive: uploaded", "archive: named", "archive: catalogue written", "archive: listed"];
 
-/// The steps of an alert: from the rule's result to the notification, each only if something changed.
+/// The failpoints from a rule's result to its notification. Each is reached only if something changed.
 pub const ALERTING_STEPS: &[&str] = &[
     "rules: evaluated",
     "rules: committed",

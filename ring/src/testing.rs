@@ -1,4 +1,4 @@
-//! What the unit tests of this crate name nodes with.
+//! Helpers that build node ids, members and placements for this crate's unit tests.
 
 use std::collections::BTreeSet;
 

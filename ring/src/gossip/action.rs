@@ -5,20 +5,21 @@ use std::net::SocketAddr;
 use crate::gossip::encryption::{BOOT_NONCE_BYTES, DropReason, KeyRing};
 use crate::{ClusterId, DurablePosition, Member};
 
-/// What a [`crate::Membership`] starts from.
+/// Initial configuration of a [`crate::Membership`].
 #[derive(Clone, Debug)]
 pub struct MembershipConfig {
     /// This node, with the addresses at which others reach it.
     pub me: Member,
-    /// Larger than at any earlier start of this node: milliseconds since the Unix epoch at start will do.
+    /// Boot number. It must be larger than at any earlier start of this node, such as the start time in Unix
+    /// milliseconds.
     pub boot: u64,
-    /// Keys of the packets.
+    /// Packet encryption keys.
     pub keys: KeyRing,
     /// Gossip addresses of the cluster; this node's own address may be among them.
     pub seeds: Vec<SocketAddr>,
     /// Fresh random bytes, never used before: they keep the packets' nonces unique.
     pub boot_nonce: [u8; BOOT_NONCE_BYTES],
-    /// Seed of the choice of whom to probe.
+    /// Seed for choosing probe targets.
     pub rng_seed: u64,
     /// The cluster, if this node already belongs to one.
     pub cluster: Option<ClusterId>,
@@ -26,22 +27,22 @@ pub struct MembershipConfig {
     pub placement_version: u64,
 }
 
-/// What the caller must do next.
+/// An action that the caller of [`crate::Membership`] must carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "a handful of actions a second, kept for microseconds")]
 pub enum Action {
     /// Send a packet over UDP.
     Send {
-        /// To whom.
+        /// Destination address.
         to: SocketAddr,
         /// At most [`crate::PACKET_BYTES_MAX`] bytes.
         packet: Vec<u8>,
     },
-    /// Take notice.
+    /// Handle a membership event.
     Event(MembershipEvent),
 }
 
-/// What became known about the cluster.
+/// A change or problem that gossip has detected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipEvent {
     /// A member is up, for the first time or again.
@@ -51,61 +52,62 @@ pub enum MembershipEvent {
     /// A restarted node took the place of its earlier process, perhaps at another address. If the earlier one was
     /// down, [`MembershipEvent::Up`] follows.
     Replaced {
-        /// What the node was before.
+        /// The member before the restart.
         old: Member,
-        /// What it is now.
+        /// The member after the restart.
         new: Member,
     },
     /// A member reported that it now has this version of the placement.
     PlacementVersion {
-        /// Who.
+        /// The reporting member.
         member: Member,
-        /// Which; 0 for none.
+        /// Its placement version, or 0 for none.
         version: u64,
     },
     /// A member reported a new durable position of its log.
     DurablePosition {
-        /// Who.
+        /// The reporting member.
         member: Member,
-        /// How far.
+        /// Its durable WAL position.
         position: DurablePosition,
     },
     /// A packet was dropped for this reason, for the first time in this run. Later ones are only counted.
     PacketDropped {
-        /// From where.
+        /// Source address.
         from: SocketAddr,
-        /// Why; [`DropReason::ForeignCluster`] and [`DropReason::NameConflict`] have events of their own.
+        /// The reason. [`DropReason::ForeignCluster`] and [`DropReason::NameConflict`] have events of their
+        /// own.
         reason: DropReason,
     },
     /// A packet of another cluster with the same secret arrived. Reported at most once a minute.
     ForeignCluster {
-        /// From where.
+        /// Source address.
         from: SocketAddr,
-        /// Which cluster.
+        /// The sender's cluster.
         cluster: ClusterId,
     },
     /// Another process uses this node's id. The process that has used the id for some seconds keeps it; if both
     /// are new, the one that started later wins. Reported at most once a minute.
     NameConflict {
-        /// The other one, with its address and generation.
+        /// The other process, with its address and generation.
         other: Member,
-        /// Which of the two the cluster listens to.
+        /// The process that keeps the id.
         winner: ConflictWinner,
     },
     /// The other members considered this node down; it rejoins.
     Rejoining,
 }
 
-/// Who keeps a contested node id.
+/// The process that keeps a contested node id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConflictWinner {
     /// This process.
     Myself,
-    /// The other one: this process stays out of the cluster until it is restarted or renamed.
+    /// The other process. This one stays out of the cluster until it is restarted or renamed.
     Other,
 }
 
-/// Packets that were not used, by reason.
+/// Counts of dropped packets, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Dropped([u64; DropReason::ALL.len()]);
 

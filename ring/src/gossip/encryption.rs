@@ -1,4 +1,4 @@
-//! Encrypts gossip packets: without the cluster's secret nobody can read, forge, alter or repeat one.
+//! Gossip packet encryption. Reading, forging, altering or replaying a packet requires the cluster's secret.
 //!
 //! ```text
 //! offset  bytes
@@ -32,7 +32,7 @@ pub const PACKET_BYTES_MAX: usize = 1400;
 pub const ENCRYPTION_BYTES: usize = HEADER_BYTES + TAG_BYTES;
 /// How far behind the newest packet of its sender a packet may arrive.
 pub const REPLAY_WINDOW: u64 = 128;
-/// Length of the random number that names one run of one process.
+/// Length of the random nonce that identifies one run of a process.
 pub const BOOT_NONCE_BYTES: usize = 16;
 
 const VERSION: u8 = 2;
@@ -42,13 +42,13 @@ const NONCE_AT: usize = CLUSTER_AT + 16;
 const COUNTER_AT: usize = NONCE_AT + BOOT_NONCE_BYTES;
 const HEADER_BYTES: usize = COUNTER_AT + 8;
 const TAG_BYTES: usize = 16;
-/// Shortest cluster secret.
+/// Minimum length of a cluster secret.
 const SECRET_BYTES_MIN: usize = 16;
 /// Maximum number of senders whose counters are remembered. The one that has been silent longest is forgotten
 /// first.
 const SENDERS_MAX: usize = 4096;
 
-/// Why a packet was not used. The set is closed: it labels a metric.
+/// The reason why a packet was dropped. The set is closed because it is used as a metric label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DropReason {
     /// Longer than [`PACKET_BYTES_MAX`] or shorter than an empty packet.
@@ -59,20 +59,20 @@ pub enum DropReason {
     UnknownKey,
     /// Altered, or encrypted by a sender that does not know the key.
     Tampered,
-    /// Seen before, or too old to say.
+    /// Already received, or older than the replay window.
     Replayed,
     /// From a member of another cluster with the same secret.
     ForeignCluster,
-    /// From another living process under this node's id.
+    /// From another live process with this node's id.
     NameConflict,
     /// Sent by this process itself.
     FromMyself,
-    /// Authentic, but not understood.
+    /// Authentic, but cannot be decoded.
     Malformed,
 }
 
 impl DropReason {
-    /// All of them, in the order in which [`crate::Dropped`] counts.
+    /// All reasons, in the order of the counters of [`crate::DroppedPackets`].
     pub const ALL: [Self; 9] = [
         Self::Length,
         Self::Version,
@@ -85,7 +85,7 @@ impl DropReason {
         Self::Malformed,
     ];
 
-    /// The reason as a label's value.
+    /// Returns the reason as a metric label value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Length => "length",
@@ -111,19 +111,19 @@ struct PacketKey {
     cipher: XChaCha20Poly1305,
 }
 
-/// Why secrets make no key ring.
+/// Error for invalid cluster secrets.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyRingError {
-    /// None, or more than the two that a rotation needs.
+    /// There is no secret, or more than the two that a rotation needs.
     #[error("{count} cluster secrets: expected 1, or 2 during a rotation")]
     Count {
-        /// How many were given.
+        /// Number of secrets given.
         count: usize,
     },
-    /// Too easy to guess.
+    /// A secret is too short to be secure.
     #[error("cluster secret of {bytes} bytes: expected at least {SECRET_BYTES_MIN} random bytes")]
     Short {
-        /// How long it is.
+        /// Length of the secret.
         bytes: usize,
     },
 }
@@ -157,7 +157,7 @@ impl PacketKey {
     }
 }
 
-/// Seals the packets of one run of one process.
+/// Encrypts the packets of one run of a process.
 pub(crate) struct Encryptor {
     key: PacketKey,
     boot_nonce: [u8; BOOT_NONCE_BYTES],
@@ -175,7 +175,7 @@ impl Encryptor {
         self.key = keys.0[0].clone();
     }
 
-    /// A encrypted packet around `payload`.
+    /// Returns an encrypted packet that contains `payload`.
     pub(crate) fn encrypt(&mut self, cluster: Option<ClusterId>, payload: &[u8]) -> Vec<u8> {
         self.counter += 1;
         let mut packet = Vec::with_capacity(payload.len() + ENCRYPTION_BYTES);
@@ -192,15 +192,15 @@ impl Encryptor {
     }
 }
 
-/// An authentic packet.
+/// An authenticated and decrypted packet.
 pub(crate) struct Opened {
     /// The sender's cluster, if it has one.
     pub(crate) cluster: Option<ClusterId>,
-    /// What was encrypted.
+    /// The plaintext.
     pub(crate) payload: Vec<u8>,
 }
 
-/// Opens packets and remembers what it has seen.
+/// Decrypts packets and rejects replays.
 pub(crate) struct Decryptor {
     keys: KeyRing,
     my_boot_nonce: [u8; BOOT_NONCE_BYTES],
@@ -214,12 +214,12 @@ struct ReplayWindow {
     highest: u64,
     /// Bit `i` says that counter `highest - i` was seen.
     seen: u128,
-    /// Value of [`Decryptor::opened`] at the last packet.
+    /// Value of [`Decryptor::packets_decrypted`] at the sender's last packet.
     last_used: u64,
 }
 
 impl ReplayWindow {
-    /// Marks `counter`; false if it was seen before or is too old to say.
+    /// Marks `counter` as seen. Returns false if it was seen before or is older than the window.
     fn accept(&mut self, counter: u64) -> bool {
         if counter > self.highest {
             let shift = counter - self.highest;
@@ -286,7 +286,7 @@ impl Decryptor {
     }
 }
 
-/// Boot nonce and counter of a header: the cipher's nonce.
+/// Returns the cipher's nonce: the boot nonce and counter of a header.
 fn packet_nonce(header: &[u8]) -> XNonce {
     let mut nonce = XNonce::default();
     nonce.copy_from_slice(&header[NONCE_AT..HEADER_BYTES]);

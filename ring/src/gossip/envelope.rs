@@ -1,4 +1,4 @@
-//! What is inside a encrypted packet.
+//! The plaintext format of a gossip packet.
 //!
 //! ```text
 //! offset  bytes
@@ -24,22 +24,22 @@ const KIND_SUSPECTED: u8 = 3;
 pub(crate) struct Envelope<'a> {
     /// Version of the placement that the sender holds, 0 for none.
     pub(crate) placement_version: u64,
-    /// How far the sender's log is on its disk.
+    /// The durable position of the sender's WAL.
     pub(crate) durable: DurablePosition,
-    /// The rest.
+    /// The message.
     pub(crate) body: Body<'a>,
 }
 
-/// The kinds of packets.
+/// A gossip message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Body<'a> {
-    /// Foca's own.
+    /// A SWIM packet from foca.
     Swim(&'a [u8]),
-    /// "I am this one; who are you?", to an address whose owner is not known.
+    /// Introduces the sender to an address whose member is unknown, and asks for a reply.
     Hello(Identity),
-    /// "I know your node id as this one, which is dead, or started later than you."
+    /// Tells the receiver that its node id is known under this identity, which is down or started later.
     Outdated(Identity),
-    /// "You, in this incarnation, are suspected to be dead: object."
+    /// Tells the receiver that this incarnation of it is suspected to be down, so that it can refute that.
     Suspected(Identity, foca::Incarnation),
 }
 
@@ -66,7 +66,7 @@ impl<'a> Envelope<'a> {
         encoded.expect("an identity has nothing that postcard refuses")
     }
 
-    /// `None` if the bytes are no envelope.
+    /// Returns `None` if the bytes are not a valid envelope.
     pub(crate) fn decode(bytes: &'a [u8]) -> Option<Self> {
         let (kind, rest) = bytes.split_first()?;
         let (version, rest) = rest.split_first_chunk()?;

@@ -12,33 +12,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Generation, NodeId, Zone};
 
-/// A node as the others know it.
+/// A node as it is announced by gossip.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
-    /// Its name.
+    /// Node id.
     pub id: NodeId,
-    /// The life of its data directory.
+    /// Generation of its data directory.
     pub generation: Generation,
-    /// Where it stands.
+    /// Availability zone.
     pub zone: Zone,
-    /// Where its gossip packets go (UDP).
+    /// UDP address for gossip.
     pub gossip_addr: SocketAddr,
-    /// Where its peers call it.
+    /// Address for RPCs from other nodes.
     pub grpc_addr: SocketAddr,
-    /// Where its users call it.
+    /// Address of the HTTP API.
     pub http_addr: SocketAddr,
 }
 
-/// The position up to which a node's log is durable.
+/// The position up to which a node's WAL is durable.
 ///
-/// It grows for as long as the data directory exists, also over restarts. So if a node comes back with a lower
-/// position than others remember for that directory, it has lost acknowledged data: its disk lied about
-/// fdatasync, or an older copy took its place.
+/// The position grows for as long as the data directory exists, across restarts. A node that comes back with
+/// a lower position than its peers remember for that directory has lost acknowledged data: its disk did not
+/// honour fdatasync, or was replaced by an older copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DurablePosition {
-    /// Number of a file of its log.
+    /// Number of a WAL file.
     pub segment: u64,
-    /// Every byte of that file before this one is durable, as is all of the files before.
+    /// Offset in that file. All bytes before it are durable, as are all earlier files.
     pub offset: u64,
 }
 
@@ -48,23 +48,23 @@ impl fmt::Display for DurablePosition {
     }
 }
 
-/// What gossip thinks of a member.
+/// Liveness of a member according to gossip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Liveness {
-    /// It answers.
+    /// The member responds to probes.
     Alive,
-    /// It missed a probe and has a few seconds to refute that.
+    /// The member missed a probe and has a few seconds to refute the suspicion.
     Suspect,
-    /// It is gone, or has left.
+    /// The member has failed or left.
     Down,
 }
 
-/// A member and what is known about it now.
+/// A member and its current gossip state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberState {
     /// The member, as it described itself.
     pub member: Member,
-    /// Whether it answers.
+    /// The member's liveness.
     pub liveness: Liveness,
     /// When `liveness` last changed, as time since the start of this process.
     pub since: Duration,
@@ -73,12 +73,12 @@ pub struct MemberState {
     pub placement_version: Option<u64>,
 }
 
-/// What gossip identifies a member by. Field order matters: identities compare by boot number first.
+/// The gossip identity of a member. Field order matters: identities compare by boot number first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Identity {
     /// Grows with every start of the node, and whenever the cluster has declared this identity dead.
     pub(crate) boot: u64,
-    /// Who.
+    /// The member.
     pub(crate) member: Member,
 }
 
@@ -92,8 +92,8 @@ impl Identity {
 impl foca::Identity for Identity {
     type Addr = NodeId;
 
-    /// Never: [`crate::Membership`] limits the rate of rejoining, so that two nodes of one name cannot start a
-    /// storm.
+    /// Always returns `None`. [`crate::Membership`] limits the rate of rejoining itself, so that two nodes
+    /// with the same id cannot cause a packet storm.
     fn renew(&self) -> Option<Self> {
         None
     }

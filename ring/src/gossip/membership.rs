@@ -1,21 +1,21 @@
 //! Membership: SWIM gossip (foca) with encrypted packets, without IO.
 //!
-//! The caller owns the socket, the clock and the randomness: it passes in packets and the time since start, and
-//! carries out the returned [`Action`]s. The same inputs give the same actions.
+//! The caller owns the socket, the clock and the randomness: it passes in packets and the time since start,
+//! and carries out the returned [`MembershipAction`]s. The same inputs give the same actions.
 //!
-//! What this adds to foca:
-//! * every packet is encrypted ([`crate::gossip::encryption`]), and carries its sender's placement version and the durable
-//!   position of its log;
-//! * hello packets go to seed addresses without a known member: every second while the node is alone, and for as
-//!   long as a seed is not among the members (this also heals partitions);
-//! * dead members stay listed, and suspected members are told, so that they can refute it (foca spreads a
-//!   suspicion only a few times: if the suspected member missed it, it would stay suspected for ever);
-//! * a node that others declared dead rejoins with a higher boot number, at most once a second;
-//! * one node id belongs to one process: the process that has used it for some seconds keeps it against
-//!   newcomers, whether these have a copy of its data directory or another one; if both have just started, the
-//!   later boot wins. The other process is told, and reports it.
+//! This module adds the following to foca:
+//! - Every packet is encrypted ([`crate::gossip::encryption`]), and carries its sender's placement version
+//!   and durable WAL position.
+//! - Hello packets go to seed addresses without a known member: every second while the node is alone, and for
+//!   as long as a seed is not among the members. This also heals partitions.
+//! - Dead members stay listed, and suspected members are notified so that they can refute the suspicion. Foca
+//!   spreads a suspicion only a few times, so a member that missed it would stay suspected forever.
+//! - A node that others declared dead rejoins with a higher boot number, at most once a second.
+//! - A node id belongs to one process. The process that has used it for some seconds keeps it against new
+//!   processes, whether these have a copy of its data directory or another one. If both have just started,
+//!   the later boot wins. The other process is notified, and reports the conflict.
 //!
-//! Invariant: gossip influences only the order in which nodes are asked, never who owns what.
+//! Invariant: gossip influences only the order in which nodes are called, never shard ownership.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -43,16 +43,18 @@ const HELLO_MISSING: Duration = Duration::from_secs(10);
 const REJOIN_PAUSE: Duration = Duration::from_secs(1);
 /// After this time since its start, a process defends its node id against others.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
-/// Maximum number of times in a run, because two processes that both defend the id must stop at some point.
+/// Maximum number of times that a process defends its node id. The limit ends a conflict in which both
+/// processes defend it.
 const DEFENCES_MAX: u32 = 3;
-/// How often one and the same conflict is reported.
+/// Minimum interval between two reports of the same conflict.
 const REPORT_PAUSE: Duration = Duration::from_secs(60);
 /// Cluster size that foca's timing is tuned for.
 const CLUSTER_SIZE: NonZeroU32 = NonZeroU32::new(20).expect("not zero");
-/// Largest packet that foca may make.
+/// Maximum size of a packet from foca.
 const SWIM_BYTES_MAX: NonZeroUsize =
     NonZeroUsize::new(PACKET_BYTES_MAX - ENCRYPTION_BYTES - ENVELOPE_BYTES).expect("not zero");
-/// Time between two requests for the member list of a random member, and for the return of two dead ones.
+/// Interval between requests for the member list of a random member, and between attempts to reach two dead
+/// members.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(10);
 
 type Timer = foca::Timer<Identity>;
@@ -61,14 +63,15 @@ type Timer = foca::Timer<Identity>;
 struct Known {
     identity: Identity,
     incarnation: foca::Incarnation,
-    /// Whether it was recently told that it is suspected.
+    /// Whether the member was recently notified that it is suspected.
     told: bool,
-    /// What it last said itself.
+    /// The highest durable WAL position that the member has reported.
     durable: Option<DurablePosition>,
     state: MemberState,
 }
 
-/// The gossip core of one node. See the module's description.
+/// The gossip state machine of one node. It consumes packets and timer ticks, and produces
+/// [`MembershipAction`]s.
 pub struct Membership {
     foca: Foca<Identity, PostcardCodec, Xoshiro256PlusPlus, NoCustomBroadcast>,
     runtime: AccumulatingRuntime<Identity>,
@@ -95,9 +98,9 @@ pub struct Membership {
     dropped: Dropped,
     foreign_reported: Option<(ClusterId, Duration)>,
     conflict_reported: Option<(Member, Duration)>,
-    /// From when on the node id is defended.
+    /// The time from which this process defends its node id.
     settled_at: Duration,
-    /// How often that was done.
+    /// Number of times that it has defended the id.
     defences: u32,
 }
 
@@ -144,7 +147,7 @@ impl Membership {
         }
     }
 
-    /// Takes a packet that arrived from `from`.
+    /// Handles a packet that arrived from `from`.
     pub fn handle_packet(&mut self, now: Duration, from: SocketAddr, packet: &[u8], out: &mut Vec<Action>) {
         if self.left {
             return;
@@ -163,7 +166,7 @@ impl Membership {
         self.settle(now, out);
     }
 
-    /// Does what is due at `now`.
+    /// Runs the timers that are due at `now`.
     pub fn handle_tick(&mut self, now: Duration, out: &mut Vec<Action>) {
         if self.left {
             return;
@@ -184,7 +187,7 @@ impl Membership {
         }
     }
 
-    /// When [`Self::handle_tick`] is due next. It may change with every other call.
+    /// Returns when [`Self::handle_tick`] is due next. Any other call may change this time.
     pub fn next_tick(&self) -> Duration {
         if self.left {
             return Duration::MAX;
@@ -200,12 +203,12 @@ impl Membership {
         self.decryptor.set_keys(keys);
     }
 
-    /// The cluster has formed, or this node has joined it.
+    /// Sets the cluster id, after the cluster has formed or this node has joined it.
     pub fn set_cluster_id(&mut self, cluster: ClusterId) {
         self.cluster = Some(cluster);
     }
 
-    /// This node now holds this version of the placement; others learn it from every packet.
+    /// Sets the version of the placement that this node holds. Every packet carries it.
     pub fn set_placement_version(&mut self, version: u64) {
         self.placement_version = version;
         if let Some(me) = self.members.get_mut(&self.foca.identity().member.id) {
@@ -223,7 +226,8 @@ impl Membership {
         self.seeds = seeds;
     }
 
-    /// Tells a few members that this node leaves. From then on it ignores all packets and sends none.
+    /// Announces to a few members that this node is leaving. Afterwards the node ignores all packets and
+    /// sends none.
     pub fn leave(&mut self, now: Duration, out: &mut Vec<Action>) {
         if self.left {
             return;
@@ -240,12 +244,12 @@ impl Membership {
         &self.foca.identity().member
     }
 
-    /// All members ever met in this run, this node included, by id.
+    /// Returns all members seen since the process started, including this node, ordered by id.
     pub fn members(&self) -> impl Iterator<Item = &MemberState> {
         self.members.values().map(|known| &known.state)
     }
 
-    /// What is known about one member.
+    /// Returns the state of one member.
     pub fn member(&self, id: &NodeId) -> Option<&MemberState> {
         self.members.get(id).map(|known| &known.state)
     }
@@ -255,7 +259,7 @@ impl Membership {
         self.member(id).is_some_and(|state| state.liveness == Liveness::Alive)
     }
 
-    /// Packets that were not used.
+    /// Returns the counts of dropped packets.
     pub fn dropped(&self) -> Dropped {
         self.dropped
     }
@@ -327,7 +331,7 @@ impl Membership {
             return Err(DropReason::Malformed);
         }
         if was_alone && self.foca.num_members() > 0 {
-            // The first contact: ask it for all members.
+            // On first contact, request the sender's member list.
             self.announce(sender.clone());
         }
         self.refresh(now);
@@ -348,7 +352,8 @@ impl Membership {
         Ok(())
     }
 
-    /// The sender knows our address but not our name. It wants to join, or to know whether it still belongs.
+    /// Handles a hello. Its sender knows this node's address but not its id, and wants to join or to check
+    /// that it is still a member.
     fn receive_hello(
         &mut self,
         now: Duration,
@@ -366,12 +371,12 @@ impl Membership {
                 return Ok(());
             }
         }
-        // It answers with its members, and learns about this node from the question.
+        // The announcement introduces this node to the sender, which replies with its member list.
         self.announce(sender);
         Ok(())
     }
 
-    /// Somebody's identity carries this node's id.
+    /// Handles a packet from another identity with this node's id.
     fn meet_namesake(
         &mut self,
         now: Duration,
@@ -393,7 +398,7 @@ impl Membership {
         Err(DropReason::NameConflict)
     }
 
-    /// The cluster knows this node's id with the identity `known`, which is not older than the current one.
+    /// Handles a report that the cluster knows this node's id under the identity `known`.
     fn receive_outdated(
         &mut self,
         now: Duration,
@@ -402,7 +407,7 @@ impl Membership {
     ) -> Result<(), DropReason> {
         let mine = self.foca.identity();
         if known.member.id != mine.member.id || mine.beats(known) {
-            return Ok(()); // Not for us, or no longer.
+            return Ok(()); // Meant for another node, or outdated.
         }
         if is_same_home(known, mine) {
             // This is our own identity, declared dead; or that of our earlier process, whose clock was ahead.
@@ -430,14 +435,14 @@ impl Membership {
         incarnation: foca::Incarnation,
     ) -> Result<(), DropReason> {
         if suspect != *self.foca.identity() {
-            return Ok(()); // Not for us, or no longer.
+            return Ok(()); // Meant for another node, or outdated.
         }
         let suspect = foca::Member::new(suspect, incarnation, foca::State::Suspect);
         let objected = self.foca.apply_many(std::iter::once(suspect), true, &mut self.runtime);
         objected.map_err(|_| DropReason::Malformed)
     }
 
-    /// Tells suspected members that they are suspected, each once until the next [`Self::say_hello`].
+    /// Notifies suspected members of the suspicion, each at most once until the next [`Self::send_hellos`].
     fn tell_suspects(&mut self, out: &mut Vec<Action>) {
         let mut suspects = Vec::new();
         for known in self.members.values_mut() {
@@ -519,7 +524,7 @@ impl Membership {
         out.push(Action::Send { to, packet: self.encryptor.encrypt(self.cluster, &payload) });
     }
 
-    /// Carries out what foca asked for, until nothing is left.
+    /// Processes foca's pending notifications, packets and timers, and rejoins if that is due.
     fn settle(&mut self, now: Duration, out: &mut Vec<Action>) {
         loop {
             while let Some(notification) = self.runtime.to_notify() {
@@ -584,7 +589,7 @@ impl Membership {
         for entry in self.foca.iter_membership_state() {
             let identity = entry.id();
             if identity.member.id == my_id {
-                continue; // An earlier life of this node.
+                continue; // An earlier process of this node.
             }
             listed += 1;
             let liveness = match entry.state() {

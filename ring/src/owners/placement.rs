@@ -24,38 +24,38 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::records::record::SLOTS_MAX;
 use crate::{ClusterId, Epoch, Generation, Keys, Member, NodeId, ShardRecord, Tenants, Zone};
 
-/// Points of each node on its zone's ring.
+/// Number of virtual nodes that each node has on its zone's ring.
 const VNODES: usize = 256;
 
 /// A node that takes part in the placement.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PlacementMember {
-    /// Its name.
+    /// Node id.
     pub id: NodeId,
     /// The generation of its data directory: another directory under the same name has none of the data.
     pub generation: Generation,
-    /// Where it stands.
+    /// Availability zone.
     pub zone: Zone,
-    /// Its share of data relative to the other nodes of its zone; [`PlacementMember::WEIGHT`] is the default, and
-    /// 0 is nothing.
+    /// The node's share of data relative to the other nodes of its zone. The default is
+    /// [`PlacementMember::WEIGHT`]; with 0 the node holds no shards.
     #[serde(default = "usual_weight")]
     pub weight: u32,
-    /// Whether it should hold anything.
+    /// Whether the node is active or draining.
     #[serde(default)]
     pub standing: MemberStatus,
-    /// The node whose place on its zone's ring it has, if it replaces another node.
+    /// The node that this one replaces, and whose position on the zone's ring it takes.
     #[serde(default)]
     pub stands_for: Option<NodeId>,
 }
 
-/// What the operator wants of a member.
+/// The status of a member, as set by the operator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberStatus {
-    /// It holds its share of the shards.
+    /// The member holds its share of the shards.
     #[default]
     Active,
-    /// It hands over what it holds, and gets nothing.
+    /// The member hands over its shards and receives no new ones.
     Draining,
 }
 
@@ -64,32 +64,32 @@ fn usual_weight() -> u32 {
 }
 
 impl PlacementMember {
-    /// The usual weight.
+    /// The default weight.
     pub const WEIGHT: u32 = 100;
 
-    /// Whether it should hold any shards.
+    /// Returns whether the member should hold any shards.
     pub fn holds_shards(&self) -> bool {
         self.standing == MemberStatus::Active && self.weight > 0
     }
 
-    /// A member of the usual weight that holds its share.
+    /// Creates an active member with the default weight.
     pub fn new(id: NodeId, generation: Generation, zone: Zone) -> Self {
         Self { id, generation, zone, weight: Self::WEIGHT, standing: MemberStatus::Active, stands_for: None }
     }
 }
 
-/// Who owns what in the whole cluster.
+/// The assignment of all shards to nodes, with the member list, tenant settings and API keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// The cluster that it is about.
+    /// The cluster id.
     pub cluster: ClusterId,
-    /// Grows with every change, from 1.
+    /// Starts at 1 and grows with every change.
     pub version: u64,
-    /// Slots of every shard.
+    /// Number of slots of each shard.
     pub replication_factor: u8,
-    /// Who takes part, by id.
+    /// The members, sorted by id.
     pub members: Vec<PlacementMember>,
-    /// One per shard.
+    /// The record of each shard, indexed by shard number.
     pub shards: Vec<ShardRecord>,
     /// The tenant settings, from the same version as the member list.
     #[serde(default, with = "shared")]
@@ -99,7 +99,7 @@ pub struct Placement {
     pub keys: Arc<Keys>,
 }
 
-/// What is shared is written out.
+/// Serde adapter that serialises an `Arc<T>` as a `T`.
 mod shared {
     use std::sync::Arc;
 
@@ -116,32 +116,32 @@ mod shared {
     }
 }
 
-/// Why there is no placement, or why it is not valid.
+/// Error for a placement that cannot be formed or is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    /// Wait for more nodes, or ask for fewer replicas.
+    /// There are fewer nodes than replicas.
     #[error("{nodes} nodes are too few for {replication_factor} replicas on different nodes")]
     TooFewNodes {
-        /// How many there are.
+        /// Number of nodes that can hold shards.
         nodes: usize,
-        /// How many each shard needs.
+        /// Number of replicas of each shard.
         replication_factor: u8,
     },
-    /// Ask for something sensible.
+    /// The number of shards or the replication factor is zero.
     #[error("a placement needs at least one shard and one replica")]
     Empty,
-    /// Rename one of them.
+    /// Two members have the same id.
     #[error("two nodes are called {id}")]
     DuplicateMember {
-        /// The name.
+        /// The duplicate id.
         id: NodeId,
     },
     /// The placement is damaged or was not written by Saturn.
     #[error("shard {shard}: {problem}")]
     InvalidShard {
-        /// Which shard.
+        /// The shard with the invalid record.
         shard: ShardId,
-        /// What is wrong with its record.
+        /// Description of the problem.
         problem: &'static str,
     },
 }
@@ -153,8 +153,8 @@ impl From<&Member> for PlacementMember {
 }
 
 impl Placement {
-    /// The placement that a member list requires: the first one of a cluster, and later the target of all moves.
-    /// It is the same for any order of `members`. Draining members get nothing.
+    /// Computes the placement for a member list: the first placement of a cluster, and later the target of
+    /// all moves. The result does not depend on the order of `members`. Draining members get no shards.
     pub fn form(
         cluster: ClusterId,
         members: &[PlacementMember],
@@ -197,17 +197,17 @@ impl Placement {
         xxh3_64_with_seed(&bytes, RING_SEED)
     }
 
-    /// How many shards there are.
+    /// Returns the number of shards.
     pub fn shard_count(&self) -> u16 {
         u16::try_from(self.shards.len()).unwrap_or(u16::MAX)
     }
 
-    /// How many shards `node` holds.
+    /// Returns the number of shards that `node` holds.
     pub fn slots_of(&self, node: &NodeId) -> usize {
         self.shards.iter().filter(|record| record.is_writer(node)).count()
     }
 
-    /// Checks what a placement of this or another node must be like.
+    /// Checks the invariants of a placement, which may come from another node.
     pub fn validate(&self) -> Result<(), PlacementError> {
         if self.shards.is_empty() || self.replication_factor == 0 || self.shards.len() > usize::from(u16::MAX)
         {
@@ -223,10 +223,11 @@ impl Placement {
         Ok(())
     }
 
-    /// Checks a record that a shard of this placement shall have.
+    /// Validates a new record for a shard of this placement.
     ///
     /// # Errors
-    /// What is wrong with it.
+    ///
+    /// If the record has epoch 0, an invalid number of slots, or a move of a slot that does not exist.
     pub fn validate_record(&self, shard: ShardId, record: &ShardRecord) -> Result<(), PlacementError> {
         check_record(record).map_err(|problem| PlacementError::InvalidShard { shard, problem })
     }
@@ -279,8 +280,8 @@ fn zone_rings(members: &[&PlacementMember]) -> Vec<ZoneRing> {
     rings.collect()
 }
 
-/// How many slots of the next shard each zone fills. Zones with the fewest slots per node go first;
-/// no zone gets a second slot before every zone has its first.
+/// Returns how many slots of the next shard each zone fills. Zones with the fewest slots per node go first.
+/// No zone gets a second slot before every zone has its first.
 fn share_slots(zones: &mut [ZoneRing], replication_factor: u8) -> Vec<usize> {
     let mut counts = vec![0; zones.len()];
     for _ in 0..replication_factor {
@@ -306,7 +307,8 @@ impl ZoneRing {
         let shares: Vec<usize> = self.weights.iter().map(|own| self.slots * own).collect();
         let mut candidates: Vec<usize> =
             self.ring.replicas(u64::from(shard)).map(|point| point.index).take(self.nodes.len()).collect();
-        // If two nodes have the same place, because a replaced node holds shards again, the ring has one of them.
+        // Two nodes have the same ring position if a replaced node holds shards again. The ring then yields
+        // only one of them.
         let without_place = (0..self.nodes.len()).filter(|index| !candidates.contains(index));
         candidates.extend(without_place.collect::<Vec<_>>());
         let mut chosen: Vec<usize> = Vec::with_capacity(count);
@@ -324,7 +326,8 @@ impl ZoneRing {
     }
 }
 
-/// A node as the ring sees it: a number made from its id, so that nothing depends on how Rust hashes text.
+/// A node on the hash ring. Its token is derived from the node id, so that the placement does not depend on
+/// how Rust hashes strings.
 #[derive(Clone, PartialEq, Eq)]
 struct RingNode {
     token: u64,
@@ -382,7 +385,7 @@ mod tests {
 
     const CLUSTER: ClusterId = ClusterId(Uuid::nil());
 
-    /// `nodes` nodes, dealt to `zones` zones in turn.
+    /// Returns `nodes` nodes, assigned round-robin to `zones` zones.
     fn nodes(nodes: usize, zones: usize) -> Vec<PlacementMember> {
         (0..nodes).map(|i| member(&format!("node-{i}"), &format!("zone-{}", i % zones))).collect()
     }
@@ -517,8 +520,8 @@ mod tests {
             let (least, most) = (loads.iter().min().copied(), loads.iter().max().copied());
             let fair = usize::from(shards) * usize::from(rf) / count;
             if count % zones.min(count) == 0 {
-                // Zones of one size: all nodes share alike, but for rounding and for the last shards, which
-                // must take distinct nodes whatever room these have.
+                // With zones of equal size, all nodes get equal shares, except for rounding and for the last
+                // shards, which need distinct nodes regardless of their load.
                 prop_assert!(most <= Some(fair + fair / 8 + 3), "{loads:?}");
                 prop_assert!(least >= Some(fair.saturating_sub(fair / 4 + 3)), "{loads:?}");
             }

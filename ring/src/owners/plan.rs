@@ -10,17 +10,17 @@ use serde::Serialize;
 
 use crate::{NodeId, Placement, PlacementError, ShardRecord, Zone};
 
-/// A slot that is to move.
+/// A planned move of one slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PlannedMove {
-    /// Of which shard.
+    /// The shard.
     #[serde(serialize_with = "as_number")]
     pub shard: ShardId,
-    /// Which slot of it.
+    /// The slot's index in the shard.
     pub slot: u8,
-    /// Who fills it.
+    /// The current owner.
     pub from: NodeId,
-    /// Who shall.
+    /// The new owner.
     pub to: NodeId,
 }
 
@@ -29,10 +29,11 @@ fn as_number<S: serde::Serializer>(shard: &ShardId, serializer: S) -> Result<S::
 }
 
 impl Placement {
-    /// What its member list asks for.
+    /// Computes the placement that the member list requires.
     ///
     /// # Errors
-    /// If there are fewer nodes to hold shards than replicas.
+    ///
+    /// If fewer nodes can hold shards than there are replicas.
     pub fn desired(&self) -> Result<Self, PlacementError> {
         Self::form(self.cluster, &self.members, self.shard_count(), self.replication_factor)
     }
@@ -46,7 +47,8 @@ impl Placement {
         Ok(self.plan_towards(&self.desired()?))
     }
 
-    /// The same for a caller that already has the desired placement: [`Placement::desired`] is expensive.
+    /// Like [`Placement::plan`], for a caller that already has the desired placement. [`Placement::desired`]
+    /// is expensive.
     pub fn plan_towards(&self, desired: &Self) -> Vec<PlannedMove> {
         let zones: BTreeMap<&NodeId, &Zone> =
             self.members.iter().map(|member| (&member.id, &member.zone)).collect();
@@ -102,7 +104,7 @@ mod tests {
     use crate::MemberStatus;
     use crate::testing::{member, placement};
 
-    /// Gives shards the slots that they can get.
+    /// Resizes every shard that can be resized to the replication factor.
     fn resize(placement: &mut Placement) {
         for record in &mut placement.shards {
             if let Some(slots) = record.resized(placement.replication_factor) {

@@ -1,7 +1,7 @@
-//! The next steps of rebalancing, for the leader of the member list: which moves to begin, within a budget, and
-//! what to do about moves whose target does not come back.
+//! Rebalancing decisions for the leader of the member list: which moves to begin within the concurrency
+//! limits, and how to resolve moves whose target does not come back.
 //!
-//! Pure. Only the member list causes moves; a member that is down does not.
+//! The functions are pure. Only a change of the member list causes moves; a member that is down does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,34 +9,34 @@ use saturn_model::ShardId;
 
 use crate::{MoveStep, NodeId, Placement, PlannedMove};
 
-/// Moves in the cluster at a time.
+/// Maximum number of concurrent moves in the cluster.
 const MOVES_MAX: usize = 16;
-/// Moves to one node at a time.
+/// Maximum number of concurrent moves to one node.
 const MOVES_TO_NODE_MAX: usize = 4;
-/// Shards that get another number of slots at a time.
+/// Maximum number of shards that are resized at a time.
 const RESIZED_MAX: usize = 16;
 
-/// What is to be decided about a shard's move.
+/// A change that the rebalancer proposes for a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rebalance {
     /// Move this slot to this node.
     Begin {
-        /// Which slot of the shard.
+        /// The slot's index in the shard.
         slot: u8,
-        /// Who is to fill it.
+        /// The new owner.
         to: NodeId,
     },
-    /// Give the move up.
+    /// Abort the move.
     Abort,
-    /// Abort the move although its target has begun to answer reads: the shard's other nodes must be fenced
-    /// first.
+    /// Finish a move whose target is gone but has begun to serve reads. The shard's other nodes must be
+    /// fenced first.
     Finish,
-    /// Give the shard's nodes these slots.
+    /// Replace the shard's slots with these.
     Resize(Vec<NodeId>),
 }
 
 impl Placement {
-    /// The shards that can get as many slots as the replication factor asks for, a part of them at a time.
+    /// Returns the next batch of shards that can be resized to the replication factor.
     pub fn shards_to_resize(&self) -> Vec<(ShardId, Rebalance)> {
         let records = (0..).map(ShardId).zip(&self.shards).filter(|(_, record)| record.moving.is_none());
         let resized = records.filter_map(|(shard, record)| {
@@ -80,9 +80,10 @@ impl Placement {
         begun
     }
 
-    /// What to do about the moves in progress whose target does not come back, or is not wanted any more.
+    /// Returns the actions for moves in progress whose target is gone or is no longer in the desired
+    /// placement.
     ///
-    /// `desired` is what [`Placement::desired`] answers.
+    /// `desired` is the result of [`Placement::desired`].
     pub fn moves_to_unstick(
         &self,
         desired: &Self,
@@ -167,7 +168,7 @@ mod tests {
         assert!(plan.iter().any(|planned| planned.to == down), "the plan tests nothing");
     }
 
-    /// Two shards on their way to a new node: one is not read from there yet, the other one is.
+    /// Returns a placement with two shards moving to a new node: one move is begun, the other activated.
     fn begun_and_activated() -> (Placement, ShardId, ShardId) {
         let mut placement = placement(&["a", "b", "c"], 3);
         placement.members.push(member("a9", "a"));

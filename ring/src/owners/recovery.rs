@@ -1,4 +1,4 @@
-//! The placement of a new cluster that consists of the nodes which survived the loss of a majority.
+//! Disaster recovery: plans a new cluster from the nodes that survived the loss of a majority.
 //!
 //! No data moves during a recovery: each shard stays on its surviving replicas, which fill all of its slots. Ordinary moves follow.
 
@@ -15,7 +15,7 @@ use crate::{
 /// A member whose data directory still exists.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Survivor {
-    /// Its name.
+    /// Node id.
     pub id: NodeId,
     /// The generation of its data directory.
     pub generation: Generation,
@@ -25,10 +25,10 @@ pub struct Survivor {
     pub applied: BTreeMap<u16, (u64, u64)>,
 }
 
-/// The new cluster.
+/// The plan for a recovered cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// The cluster that it continues.
+    /// The id of the former cluster.
     pub former: ClusterId,
     /// Its first placement. Versions and epochs continue those of the former cluster, because the storage counts deletions by epoch.
     pub placement: Placement,
@@ -36,13 +36,13 @@ pub struct Recovery {
     pub first_voter: NodeId,
     /// The node that restarts each shard's Raft group: the replica with the latest state.
     pub first_voters: Vec<NodeId>,
-    /// The members that are left out.
+    /// The members that did not survive.
     pub lost_nodes: Vec<NodeId>,
     /// The shards without a surviving replica. They start empty.
     pub lost_shards: Vec<ShardId>,
-    /// The number of shards whose survivors are no quorum.
+    /// The number of shards whose surviving replicas do not form a quorum.
     pub shards_without_quorum: usize,
-    /// Whether the surviving metadata voters are no majority.
+    /// Whether the surviving metadata voters are fewer than a majority.
     pub member_list_lacks_quorum: bool,
 }
 
@@ -91,8 +91,9 @@ impl Recovery {
                 )
             });
             first_voters.push(holders[0].clone());
-            // At least one slot for each replica: a move away from a slot copies what only that replica has. Of three slots, one of two
-            // replicas would have a quorum, and the other one would be dropped without a move.
+            // Each replica gets at least one slot, because a move away from a slot copies the samples that
+            // only that replica has. With three slots and two replicas, one replica would be a quorum, and
+            // the other would be dropped without a move.
             let count = match (holders.len(), replication_factor) {
                 (2, 1) => 2,
                 (replicas, _) => (replicas | 1).max(usize::from(replication_factor)),

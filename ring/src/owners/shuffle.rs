@@ -12,25 +12,26 @@ use saturn_model::{Fingerprint, ShardId, TenantId};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Seed of the tenants' orders.
+/// Hash seed for the per-tenant order of shards.
 const ORDER_SEED: u64 = 0x5361_7475_726e_2053; // "Saturn S"
 
-/// The number of shards of a tenant. 0 means all, which is the default.
+/// A tenant's shuffle shard size: the number of shards that it uses. 0 means all shards, which is the
+/// default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spread {
-    /// Its series are written to so many.
+    /// The number of shards that receive writes.
     pub written: u16,
     /// The number of shards that queries read: at least as many as were ever written to, until those samples have
     /// expired.
     pub read: u16,
 }
 
-/// Some shards of a tenant, or all.
+/// The set of shards that a tenant uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subset {
-    /// In the cluster.
+    /// Number of shards in the cluster.
     shards: u16,
-    /// In the tenant's order; `None`: all.
+    /// The selected shards in the tenant's order, or `None` for all shards.
     chosen: Option<Vec<ShardId>>,
 }
 
@@ -42,7 +43,8 @@ impl Spread {
 }
 
 impl Subset {
-    /// The first `size` of the tenant's shards in a cluster of `shards`; all of them if `size` is 0 or not less.
+    /// Selects the tenant's first `size` shards in a cluster of `shards`. Selects all shards if `size` is 0
+    /// or at least `shards`.
     pub fn of(tenant: &TenantId, size: u16, shards: u16) -> Self {
         if size == 0 || size >= shards {
             return Self { shards, chosen: None };
@@ -65,27 +67,27 @@ impl Subset {
         }
     }
 
-    /// How many shards the cluster has.
+    /// Returns the number of shards in the cluster.
     pub fn cluster_shards(&self) -> u16 {
         self.shards
     }
 
-    /// How many there are.
+    /// Returns the number of shards in the set.
     pub fn len(&self) -> usize {
         self.chosen.as_ref().map_or(usize::from(self.shards), Vec::len)
     }
 
-    /// Whether there is none, which is so in a cluster without shards only.
+    /// Returns whether the set is empty, which happens only in a cluster without shards.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Whether the shard is one of them.
+    /// Returns whether the set contains `shard`.
     pub fn contains(&self, shard: ShardId) -> bool {
         self.chosen.as_ref().map_or(shard.0 < self.shards, |chosen| chosen.contains(&shard))
     }
 
-    /// All of them, ascending.
+    /// Returns the shard ids in ascending order.
     pub fn ids(&self) -> Vec<ShardId> {
         let mut ids = self.chosen.clone().unwrap_or_else(|| (0..self.shards).map(ShardId).collect());
         ids.sort_unstable();
@@ -93,10 +95,10 @@ impl Subset {
     }
 }
 
-/// Where the shard stands in the tenant's order: lower first.
+/// Returns the shard's rendezvous score for the tenant. Lower scores come first.
 fn score(tenant: &TenantId, shard: ShardId) -> u64 {
     let mut key = tenant.as_str().as_bytes().to_vec();
-    // No name contains it.
+    // A separator that no tenant name contains.
     key.push(0);
     key.extend_from_slice(&shard.0.to_be_bytes());
     xxh3_64_with_seed(&key, ORDER_SEED)
@@ -193,7 +195,7 @@ mod tests {
         let shared = |a: &BTreeSet<u16>, b: &BTreeSet<u16>| a.intersection(b).count();
         let pairs = (0..100).flat_map(|a| (0..a).map(move |b| (a, b)));
         let much = pairs.filter(|(a, b)| shared(&subsets[*a], &subsets[*b]) >= 3).count();
-        // One pair in 2,600 shares three of four, of 4,950.
+        // One pair in 2,600 shares three of four shards, and there are 4,950 pairs.
         assert!(much <= 10, "{much} pairs");
     }
 

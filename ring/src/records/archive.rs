@@ -1,17 +1,18 @@
-//! What the archive holds of a shard, as far as the shard's Raft group knows. What is not in here does not count, whatever lies in the
-//! bucket.
+//! The archive index of a shard: the archived objects that the shard's Raft group has recorded. Objects in
+//! the bucket that are not in the index are ignored.
 //!
-//! The rules, of which `ring/tests/it/archive_model.rs` explores all orders of events:
-//!
-//! 1. Only the leader of the group changes this, within one term of office. It uploads the union of what a quorum of replicas holds and of the
-//!    objects that it replaces, each time under a new name, and only then names it here.
-//! 2. It lists all objects in a *catalogue*, with which a restore begins, and then notes that the catalogue is there.
-//! 3. A replica drops raw samples only if the archive has all of them, in an object of a catalogue.
-//! 4. Objects that were replaced stay for some days. Objects that nobody names here are removed by a later leader: whoever uploaded them cannot
-//!    name them any more.
+//! `ring/tests/it/archive_model.rs` checks these rules under all orders of events:
+//! 1. Only the leader of the group changes the index, within one Raft term. It uploads the union of the
+//!    samples of a quorum of replicas and of the objects that it replaces, always under a new name, and only
+//!    then adds the object to the index.
+//! 2. The leader lists all objects in a *catalogue*, from which a restore starts, and then records that the
+//!    catalogue exists.
+//! 3. A replica drops raw samples only if the archive has all of them, in an object that a catalogue lists.
+//! 4. Replaced objects are kept for some days. Objects that are not in the index are removed by a later
+//!    leader, because the leader that uploaded them can no longer add them.
 //! 5. Samples leave the archive only by a recorded [`ArchiveDeletion`], or by the archive's own retention.
 //!
-//! No rule needs a clock, or a store that lists everything at once.
+//! No rule needs a clock, or an object store with consistent listings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,23 +27,24 @@ use crate::{ClusterId, Deletion};
 pub struct ArchivedObject {
     /// Its name in the bucket, which is used only once.
     pub name: String,
-    /// Which change of the archive brought it.
+    /// The index revision that added the object.
     pub revision: u64,
-    /// Of its content, if it is not about samples.
+    /// Hash of the content, for objects that do not hold samples.
     pub hash: u64,
     /// When it was written (Unix milliseconds).
     pub at_ms: i64,
-    /// Its size.
+    /// Size of the object.
     pub bytes: u64,
-    /// That of its directory, if it has one.
+    /// Size of the object's directory, if it has one.
     pub directory_bytes: u64,
-    /// Series in it.
+    /// Number of series.
     pub series: u64,
-    /// Samples in it.
+    /// Number of samples.
     pub samples: u64,
-    /// The last deletion that the shard had carried out.
+    /// The last deletion that the shard had applied when the object was written.
     pub deleted_through: u64,
-    /// Series of which it has some samples only as downsampled data. Version 0.2.0 did not count them.
+    /// Number of series for which the object has some samples only as downsampled data. Version 0.2.0 did not
+    /// count them.
     #[serde(default)]
     pub downsampled_series: Option<u64>,
 }
@@ -54,11 +56,11 @@ impl ArchivedObject {
     }
 }
 
-/// A tombstone: a deletion that some objects do not know yet.
+/// A tombstone: a deletion that has not been applied to some objects yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveDeletion {
-    /// The epoch of the shard's record that brought it.
+    /// The epoch of the shard record that added the deletion.
     pub number: u64,
     /// The samples that match any of these.
     pub selections: Vec<Selection>,
@@ -67,7 +69,7 @@ pub struct ArchiveDeletion {
 }
 
 impl ArchiveDeletion {
-    /// The key prefix of their rows.
+    /// The key prefix of tombstone entries in the shard store.
     pub const ROWS: &str = "archive/deletions/";
 
     /// Its key in [`ArchiveIndex::deletions`].
@@ -93,60 +95,63 @@ impl From<&Deletion> for ArchiveDeletion {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveIndex {
-    /// By what they hold.
+    /// The current objects, by a key that describes their content.
     pub objects: BTreeMap<String, ArchivedObject>,
     /// Names of objects that were replaced, and when.
     pub replaced: BTreeMap<String, i64>,
     /// The latest revision that has a catalogue.
     pub listed: u64,
-    /// Deletions that some objects do not know yet.
+    /// Deletions that have not been applied to some objects yet.
     #[serde(default)]
     pub deletions: BTreeMap<String, ArchiveDeletion>,
-    /// The revision of the latest change that brought no object.
+    /// The revision of the latest change that added no object.
     #[serde(default)]
     pub changed: u64,
 }
 
-/// All objects of a shard as of one revision, as an object of its own.
+/// A snapshot of a shard's archive index at one revision, stored as an object in the archive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveCatalogue {
-    /// Who wrote it.
+    /// The cluster that wrote the catalogue.
     pub cluster: ClusterId,
-    /// When (Unix milliseconds).
+    /// When it was written (Unix milliseconds).
     pub at_ms: i64,
-    /// What there was.
+    /// The index at that time.
     pub index: ArchiveIndex,
 }
 
 impl ArchiveCatalogue {
-    /// What the names of a shard's catalogues begin with. The last one counts.
+    /// Returns the name prefix of a shard's catalogues. The last catalogue under it is the current one.
     pub fn folder(shard: ShardId) -> String {
         format!("shards/{:04}/catalogue", shard.0)
     }
 }
 
 impl ArchiveIndex {
-    /// The key of the row with [`ArchiveIndex::listed`](#structfield.listed). Every group with an archive has it.
+    /// The key of the shard store entry that holds [`ArchiveIndex::listed`](#structfield.listed). Every group
+    /// with an archive has this entry.
     pub const LISTED_ROW: &str = "archive/listed";
 
-    /// Of the latest change.
+    /// Returns the revision of the latest change.
     pub fn revision(&self) -> u64 {
         self.objects.values().map(|object| object.revision).fold(self.listed.max(self.changed), u64::max)
     }
 
-    /// Whether a catalogue is missing.
+    /// Returns whether the latest revision has no catalogue yet.
     pub fn is_unlisted(&self) -> bool {
         self.revision() > self.listed
     }
 
-    /// An object that a restore finds. Only what such an object has, replicas may let go.
+    /// Returns the object for `key` if a catalogue lists it, so that a restore finds it. Replicas may drop
+    /// only samples that such an object contains.
     pub fn listed(&self, key: &str) -> Option<&ArchivedObject> {
         self.objects.get(key).filter(|object| object.revision <= self.listed)
     }
 
-    /// Whether an object that is in the bucket is needed by nobody. `term`: in which it was uploaded, and `own`: in which the asking leader was
-    /// elected, which has applied everything from before. Objects of this term may still be named.
+    /// Returns whether an object in the bucket is unreferenced and can be removed. `term` is the Raft term in
+    /// which it was uploaded. `own` is the term of the calling leader, which has applied all earlier entries.
+    /// Objects of that term may still be added to the index.
     pub fn is_orphan(&self, name: &str, (term, own): (u64, u64)) -> bool {
         let is_named = self.objects.values().any(|object| object.name == name);
         term < own && !is_named && !self.replaced.contains_key(name)

@@ -1,7 +1,6 @@
-//! The metadata of the whole cluster: its members, the operator's wishes for them, the tenant settings, and the API
-//! keys.
+//! Cluster-wide metadata: the members and their status, the tenant settings, and the API keys.
 //!
-//! Group 0 applies its log to it, command by command. Pure and deterministic.
+//! This is the state machine of Raft group 0. It is pure and deterministic.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,51 +22,51 @@ const HISTORY_MAX: usize = 256;
 pub struct ClusterMeta {
     /// Grows with every change of the member list; 0 before the first command.
     pub version: u64,
-    /// Slots of every shard.
+    /// Number of slots of each shard.
     pub replication_factor: u8,
-    /// Who belongs to the cluster, by id.
+    /// The members, sorted by id.
     pub members: Vec<PlacementMember>,
     /// Whether rebalancing is paused: shards stay where they are, even if the member list requires moves.
     pub is_paused: bool,
-    /// What happened, the latest last.
+    /// Recent changes, oldest first.
     pub history: VecDeque<ClusterChange>,
-    /// The level of the metadata's format that all members support. The first level has no field for it.
+    /// The metadata version that all members support. Version 1 has no field for it.
     #[serde(skip)]
     pub speaks: u32,
-    /// The tenant settings, from level 2 on.
+    /// The tenant settings, since metadata version 2.
     #[serde(skip)]
     pub tenants: Arc<Tenants>,
-    /// The API keys, from level 3 on.
+    /// The API keys, since metadata version 3.
     #[serde(skip)]
     pub keys: Arc<Keys>,
 }
 
-/// Something that happened to the cluster.
+/// An entry in the history of the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterChange {
-    /// When (Unix milliseconds), by the clock of the node that asked for it.
+    /// Time of the change (Unix milliseconds), by the clock of the proposing node.
     pub at_ms: i64,
-    /// The member list's version since then.
+    /// The member list's version after the change.
     pub version: u64,
-    /// What, in words.
+    /// Human-readable description.
     pub what: String,
 }
 
-/// A command and when it was given.
+/// A proposed change of the cluster metadata, with its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterCommand {
-    /// When (Unix milliseconds), by the clock of the node that asks.
+    /// Time of the proposal (Unix milliseconds), by the clock of the proposing node.
     pub at_ms: i64,
-    /// What is asked.
+    /// The proposed change.
     pub change: MemberChange,
 }
 
-/// What can happen to the cluster's metadata.
+/// A change of the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
     /// The first member list. Changes nothing if there already is one.
     Found {
-        /// Slots of every shard.
+        /// Number of slots of each shard.
         replication_factor: u8,
         /// The members.
         members: Vec<PlacementMember>,
@@ -78,35 +77,35 @@ pub enum MemberChange {
     Stand(NodeId, MemberStatus),
     /// One node takes the place of another, which is drained.
     Replace {
-        /// Who goes.
+        /// The node to drain.
         old: NodeId,
-        /// Who comes.
+        /// The replacement.
         new: NodeId,
     },
     /// Removes a node from the cluster.
     Forget(NodeId),
-    /// Shards stay where they are, or move again.
+    /// Pauses or resumes rebalancing.
     Pause(bool),
     /// A member's disk lost acknowledged data, including its Raft logs. From now on it is another voter, and
     /// copies the missing data from the other replicas.
     Renew {
-        /// Who.
+        /// The member.
         id: NodeId,
-        /// What its data directory was.
+        /// The previous generation of its data directory.
         former: Generation,
-        /// What it is now.
+        /// The new generation.
         generation: Generation,
     },
-    /// All members support this level of the metadata's format: from now on it may be written.
+    /// Raises the metadata version, once all members support it. From then on that version may be written.
     Speak(u32),
-    /// Tenant settings from the flags of a node. Changes nothing if the cluster has already decided about
-    /// tenants.
+    /// Initialises the tenant settings from the flags of a node. Changes nothing if they are already
+    /// initialised.
     DecideTenants(Tenants),
     /// New settings of a tenant, or new defaults.
     SetTenant {
-        /// Whose.
+        /// The tenant, or `None` for the defaults.
         tenant: Option<TenantId>,
-        /// What.
+        /// The changed settings.
         changes: TenantChanges,
     },
     /// Enough nodes have this version of the member list, and so query the new shards of each tenant: writes may
@@ -116,22 +115,22 @@ pub enum MemberChange {
     NarrowReads,
     /// The API key of this id is created or changed.
     ChangeKey(String, KeyChange),
-    /// The cluster keeps another number of replicas from now on. Shards follow one by one.
+    /// Changes the replication factor. Shards follow one by one.
     Replicate(u8),
     /// New ingest settings of a tenant, or of all that have none.
     SetIngest(Option<TenantId>, String),
 }
 
-/// How many replicas a cluster can keep. An even number tolerates no more failures than the odd one below it.
+/// The supported replication factors. An even number tolerates no more failures than the odd number below it.
 pub const REPLICATION_FACTORS: [u8; 3] = [1, 3, 5];
 
-/// Why a command changed nothing.
+/// Error for a rejected change of the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum MemberError {
-    /// Check the name.
+    /// The node is not a member.
     #[error("there is no member {0}")]
     NoSuchMember(NodeId),
-    /// Its data directory is not the one in the member list.
+    /// The node's data directory is not the one in the member list.
     #[error(
         "the cluster knows {0} with a data directory of another generation: start {0} with that directory, or with an empty \
          one if it is lost"
@@ -140,26 +139,26 @@ pub enum MemberError {
     /// The shards would have fewer nodes than replicas.
     #[error("only {left} nodes would hold shards, too few for {replication_factor} replicas of each")]
     TooFewNodes {
-        /// How many would hold some.
+        /// Number of nodes that would hold shards.
         left: usize,
-        /// How many are needed.
+        /// Number of nodes needed.
         replication_factor: u8,
     },
-    /// Drain it first, or replace it.
+    /// The node must be drained or replaced before it is removed.
     #[error("{0} still owns shards; drain or replace it first")]
     NotDrained(NodeId),
-    /// Two different nodes are needed.
+    /// A node cannot replace itself.
     #[error("{0} cannot replace itself")]
     Itself(NodeId),
-    /// The change of a key makes no sense.
+    /// The change of an API key is invalid.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// Choose another number.
+    /// The replication factor is not supported.
     #[error("the replication factor cannot change from {from} to {to}: expected 1, 3 or 5")]
     ReplicationFactor {
-        /// What it is.
+        /// The current factor.
         from: u8,
-        /// What it should be.
+        /// The requested factor.
         to: u8,
     },
 }
@@ -186,7 +185,7 @@ impl ClusterMeta {
         self.members.iter().find(|member| member.id == *id)
     }
 
-    /// What was changed, if anything was.
+    /// Applies a change. Returns its description, or `None` if nothing changed.
     fn change(&mut self, at_ms: i64, change: MemberChange) -> Result<Option<String>, MemberError> {
         match change {
             MemberChange::Found { replication_factor, members } => {
@@ -267,7 +266,7 @@ impl ClusterMeta {
         }
     }
 
-    /// The same of what holds for tenants.
+    /// Applies a change of the tenant settings. Returns its description, or `None` if nothing changed.
     fn change_tenants(&mut self, at_ms: i64, change: MemberChange) -> Option<String> {
         let version = self.version + 1;
         let tenants = Arc::make_mut(&mut self.tenants);

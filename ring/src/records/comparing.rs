@@ -1,13 +1,13 @@
-//! One round of repair: a node compares a shard with the shard's other nodes, and copies the samples that it
-//! misses.
+//! State machine for one repair round: a node compares a shard with the other replicas and copies the samples
+//! that it lacks.
 //!
-//! Pure: nodes (`cluster/src/shards/repair.rs`) and the simulator (`replication/tests/sim/node/repair.rs`) run the
-//! same code. Samples are copied under the record with which the round began: samples that were deleted since
-//! must not come back.
+//! The code is pure, so that nodes (`cluster/src/shards/repair.rs`) and the simulator
+//! (`replication/tests/sim/node/repair.rs`) share it. Samples are copied under the record with which the
+//! round began, because samples that were deleted since then must not come back.
 
 use crate::{NodeId, ShardRecord};
 
-/// See the module's description.
+/// Progress of one repair round of a shard.
 #[derive(Clone, Debug)]
 pub struct Comparing {
     /// The nodes that are still to be compared with, the next one last.
@@ -15,37 +15,38 @@ pub struct Comparing {
     is_same: bool,
 }
 
-/// What came of a comparison with a node.
+/// The outcome of a comparison with one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compared {
-    /// It holds the same.
+    /// The replica holds the same samples.
     Same,
-    /// It had other data, which was copied.
+    /// The replica had other samples, which were copied.
     Taken,
     /// The comparison failed or was not finished. The other nodes may have the missing samples.
     Unknown,
 }
 
 impl Comparing {
-    /// `None` if the node fills no slot of the shard, or the only one, or if a slot is moving.
+    /// Starts a round. Returns `None` if the node is not a replica of the shard or is the only one, or if a
+    /// slot is moving.
     pub fn new(me: &NodeId, record: &ShardRecord) -> Option<Self> {
         let left: Vec<NodeId> = record.holders().rev().filter(|node| *node != me).cloned().collect();
         let is_compared = record.moving.is_none() && record.slots.contains(me) && !left.is_empty();
         is_compared.then_some(Self { left, is_same: true })
     }
 
-    /// The next node to compare with; `None`: the round is over.
+    /// Returns the next node to compare with, or `None` if the round is over.
     pub fn next(&self) -> Option<&NodeId> {
         self.left.last()
     }
 
-    /// What came of it.
+    /// Records the outcome for the node that [`Self::next`] returned.
     pub fn heard(&mut self, compared: Compared) {
         self.left.pop();
         self.is_same &= compared == Compared::Same;
     }
 
-    /// Whether all nodes of the shard hold the same, so that it can be recorded.
+    /// Returns whether the round is over and all replicas hold the same samples.
     pub fn is_same(&self) -> bool {
         self.is_same && self.left.is_empty()
     }

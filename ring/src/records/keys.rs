@@ -1,7 +1,7 @@
-//! API keys: which programs may do what for which tenants.
+//! API keys, with the scopes and tenants that each one grants.
 //!
-//! Group 0 replicates them together with the member list, so a key that is revoked is revoked on all nodes. The cluster
-//! keeps only hashes: a key is shown once, when it is made. Pure.
+//! Group 0 replicates the keys together with the member list, so a revocation takes effect on all nodes. The
+//! cluster stores only hashes: a secret is shown once, when the key is created. The code is pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ const KEYS_MAX: usize = 10_000;
 /// SHA-256 of a secret.
 pub type SecretDigest = [u8; 32];
 
-/// What the holder of a credential may do.
+/// A permission that a credential can grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scope {
@@ -32,10 +32,10 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// All of them.
+    /// All scopes.
     pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Rules, Self::Admin];
 
-    /// As operators write it.
+    /// Returns the name that operators use for the scope.
     pub fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -45,23 +45,23 @@ impl Scope {
         }
     }
 
-    /// The scope of a name.
+    /// Returns the scope with this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scope| scope.name() == name)
     }
 }
 
-/// What somebody may do, and with whose data.
+/// The scopes of a credential and the tenants to which they apply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// What.
+    /// The granted scopes.
     pub scopes: BTreeSet<Scope>,
-    /// For which tenants; `None`: for all.
+    /// The tenants, or `None` for all tenants.
     pub tenants: Option<BTreeSet<TenantId>>,
 }
 
 impl Grant {
-    /// Everything, for all tenants.
+    /// Returns a grant of all scopes for all tenants.
     pub fn everything() -> Self {
         Self { scopes: Scope::ALL.into(), tenants: None }
     }
@@ -77,28 +77,28 @@ impl Grant {
     }
 }
 
-/// A key as the cluster keeps it.
+/// An API key as stored in the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Key {
-    /// What it is for, in the operator's words.
+    /// The operator's description of the key.
     pub name: String,
-    /// What it allows.
+    /// The key's scopes and tenants.
     pub grant: Grant,
     /// When it was created (Unix milliseconds).
     pub created_ms: i64,
-    /// When it ends (Unix milliseconds); `None`: when it is revoked.
+    /// Expiry time (Unix milliseconds). With `None`, the key is valid until it is revoked.
     pub expires_ms: Option<i64>,
-    /// Its secret.
+    /// Hash of the secret.
     pub digest: SecretDigest,
     /// The secret before the last rotation, and until when (Unix milliseconds) it is accepted.
     pub former: Option<(SecretDigest, i64)>,
-    /// Values by the names of [`KEY_SETTINGS`](crate::KEY_SETTINGS), from level 6 on.
+    /// Values by the names of [`KEY_SETTINGS`](crate::KEY_SETTINGS), since metadata version 6.
     #[serde(default)]
     pub settings: BTreeMap<String, u64>,
 }
 
 impl Key {
-    /// The hashes of the secrets that are accepted at a time.
+    /// Returns the hashes of the secrets that are valid at `now_ms`.
     pub fn accepted(&self, now_ms: i64) -> impl Iterator<Item = &SecretDigest> {
         let is_valid = self.expires_ms.is_none_or(|expires| now_ms < expires);
         let former =
@@ -110,31 +110,31 @@ impl Key {
 /// All keys by their ids.
 pub type Keys = BTreeMap<String, Key>;
 
-/// What can happen to the keys.
+/// A change of one API key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyChange {
-    /// There is a new one.
+    /// Creates the key.
     Create(Key),
-    /// It gets a new secret.
+    /// Replaces the key's secret.
     Rotate {
-        /// The new secret.
+        /// Hash of the new secret.
         digest: SecretDigest,
-        /// Until when (Unix milliseconds) the one before is accepted.
+        /// The time (Unix milliseconds) until which the previous secret is accepted.
         former_until_ms: i64,
     },
-    /// It is not accepted any more.
+    /// Revokes the key.
     Revoke,
-    /// It has other settings. `None` removes one.
+    /// Changes the key's settings. A value of `None` removes a setting.
     Set(TenantChanges),
 }
 
-/// Why a change of the keys was refused.
+/// Error for a rejected change of an API key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum KeyError {
-    /// Check the id.
+    /// No key has this id.
     #[error("there is no key {0}: it may be revoked")]
     NoSuchKey(String),
-    /// Revoke some first.
+    /// The cluster has the maximum number of keys.
     #[error("the cluster has {KEYS_MAX} keys, which is the most: revoke those that nobody uses")]
     TooMany,
 }

@@ -17,10 +17,10 @@
 //! record [gets other slots](ShardRecord::resize) with which exactly the same nodes form a quorum, such as `a a a`
 //! instead of `a`, and then ordinary moves bring the slots to other nodes, or together on fewer.
 //!
-//! The record also contains the shard's deletions. A deletion creates a new epoch, and a node carries it out
-//! before it adopts that. So the fence that excludes old owners also excludes nodes that have not deleted yet: no
-//! read is complete and no write is acknowledged with them, and nobody copies from them. Once all nodes are known
-//! to have carried out a deletion, the record drops it ([`ShardRecord::settle`]).
+//! The record also contains the shard's deletions. A deletion creates a new epoch, and a node applies the
+//! deletion before it adopts that epoch. So the fence that excludes old owners also excludes nodes that have
+//! not deleted yet: they count for no read or write quorum, and no node copies from them. Once all nodes are
+//! known to have applied a deletion, the record drops it ([`ShardRecord::settle`]).
 //! `ring/tests/it/deletion_model.rs` explores all orders of one deletion with this code, also during a move.
 //!
 //! Pure: a transition is a function of the record and the evidence for it.
@@ -38,7 +38,7 @@ use crate::{Epoch, NodeId, RecordStep};
 pub struct ShardRecord {
     /// Version of this record.
     pub epoch: Epoch,
-    /// The node in each slot; while a slot moves, the old one. Mostly different ones.
+    /// The node in each slot; while a slot moves, its old owner. The nodes are usually distinct.
     pub slots: Vec<NodeId>,
     /// The move in progress: at most one slot of a shard moves at a time.
     #[serde(default)]
@@ -54,23 +54,23 @@ pub struct ShardRecord {
 /// Samples that the replicas of a shard agreed to delete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
-    /// Identifies the request, so that asking twice deletes once.
+    /// Identifies the request, so that a retry deletes only once.
     pub id: Uuid,
-    /// The epoch of the record that brought it: deletions of a shard are done in this order.
+    /// The epoch of the record that added the deletion. The deletions of a shard are applied in this order.
     pub epoch: Epoch,
     /// The samples that match any of these.
     pub selections: Vec<Selection>,
 }
 
-/// What a node must delete before it acts on a record: see [`ShardRecord::overdue`].
+/// The deletions that a node must apply before it acts on a record. See [`ShardRecord::pending_deletions`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overdue {
-    /// How far the node is with the shard's deletions afterwards.
+    /// The epoch of the last deletion that the node will have applied afterwards.
     pub through: Epoch,
-    /// Whether the node missed deletions that the record does not list any more. Then its whole copy of the shard
-    /// must go: it is too old, and the node fetches everything anyway.
+    /// Whether the node missed deletions that the record no longer lists. In that case it must drop its whole
+    /// copy of the shard: the copy is too old, and the node fetches everything anyway.
     pub missed: bool,
-    /// What to delete.
+    /// The samples to delete.
     pub selections: Vec<Selection>,
 }
 
@@ -80,67 +80,67 @@ pub const DELETIONS_MAX: usize = 8;
 /// Maximum number of slots of a shard.
 pub(crate) const SLOTS_MAX: usize = 7;
 
-/// A slot on its way to another node.
+/// A move of a slot to another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotMove {
-    /// Which slot.
+    /// The slot's index.
     pub slot: u8,
-    /// Who will fill it.
+    /// The new owner.
     pub to: NodeId,
-    /// How far it is.
+    /// The current phase.
     pub step: MoveStep,
 }
 
-/// How far a move is.
+/// The phase of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveStep {
-    /// The new node stores new writes and copies the existing data; it answers no reads.
+    /// The new node stores new writes and copies the existing data. It serves no reads.
     Begun,
-    /// The new node answers reads instead of the old one.
+    /// The new node serves reads instead of the old one.
     Activated,
 }
 
-/// Why a record did not change.
+/// Error for a rejected change of a shard's record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum MoveError {
-    /// Somebody else was faster: look again.
+    /// Another change was committed first. The caller must read the record again.
     #[error("the shard's record is at epoch {actual}, not {expected}")]
     WrongEpoch {
-        /// What the command was made for.
+        /// The epoch for which the command was made.
         expected: Epoch,
-        /// What the record has.
+        /// The record's epoch.
         actual: Epoch,
     },
-    /// One move at a time.
+    /// Only one slot of a shard can move at a time.
     #[error("slot {slot} of the shard is already moving to {to}")]
     Moving {
-        /// The slot under way.
+        /// The slot that is moving.
         slot: u8,
-        /// Its new node.
+        /// Its new owner.
         to: NodeId,
     },
     /// No move is in the step that the command requires.
     #[error("the shard has no move that is ready for this step")]
     NotMoving,
-    /// There are fewer slots.
+    /// The slot index is out of range.
     #[error("the shard has no slot {0}")]
     NoSuchSlot(u8),
-    /// It would move from a node to the same one.
+    /// The target already owns the slot.
     #[error("{0} already fills this slot of the shard")]
     AlreadyOwner(NodeId),
     /// A reader or writer with the older record could still find a quorum.
     #[error("only {known} replicas of the shard have its new record, but {needed} must have it first")]
     NotFenced {
-        /// How many do.
+        /// Number of slots whose node has stored the new record.
         known: usize,
-        /// How many must.
+        /// Number of slots required.
         needed: usize,
     },
     /// An acknowledged write could be missing on the new node.
     #[error("the new node has copied data from too few replicas")]
     NotCovered,
-    /// Some node does not come back to carry them out; replace it first.
+    /// Too many deletions are waiting for a replica, which must come back or be replaced.
     #[error(
         "{DELETIONS_MAX} deletions already wait for a replica that has not applied them: bring that \
              node back, or replace it"
@@ -149,7 +149,7 @@ pub enum MoveError {
     /// A node that has not carried out a deletion would bring its samples back.
     #[error("some replicas of the shard have not confirmed its deletions yet")]
     NotSettled,
-    /// Other nodes than before could acknowledge a write, or miss one.
+    /// The new slots would change which sets of nodes form a quorum.
     #[error("with these slots, other nodes would form a quorum of the shard")]
     OtherQuorums,
 }
@@ -160,19 +160,19 @@ impl ShardRecord {
         Self { epoch, slots, moving: None, deletions: Vec::new(), settled: Epoch::default() }
     }
 
-    /// Slots that must agree before a write or a read is complete.
+    /// Returns the number of slots that must agree before a write or a read is complete.
     pub fn quorum(&self) -> usize {
         self.slots.len() / 2 + 1
     }
 
-    /// Slots that must know an epoch so that no quorum can be found under an older one.
+    /// Returns the number of slots that must know an epoch so that no quorum can form under an older one.
     pub fn barrier(&self) -> usize {
         self.slots.len() + 1 - self.quorum()
     }
 
-    /// Whether enough of the shard's nodes know this epoch, so that no quorum can be found under an older one.
-    /// While a slot moves and its new node answers reads, nodes with the older record would still ask the old
-    /// node: both nodes count.
+    /// Returns whether enough of the shard's nodes know this epoch that no quorum can form under an older
+    /// one. While a move is activated, nodes with the older record would still read from the old owner, so
+    /// both owners count.
     pub fn is_in_force(&self, known: &BTreeSet<NodeId>) -> bool {
         let enough = |count: usize| count >= self.barrier();
         enough(self.slots.iter().filter(|node| known.contains(*node)).count())
@@ -203,7 +203,8 @@ impl ShardRecord {
         voters
     }
 
-    /// Whom reads may ask, by slot: a node may appear several times, and its answer counts as often.
+    /// Returns the node that serves reads for each slot. A node may appear several times, and its response
+    /// then counts as often.
     pub fn readers(&self) -> impl Iterator<Item = &NodeId> {
         (0_u8..).zip(&self.slots).map(|(index, node)| match &self.moving {
             Some(moving) if moving.slot == index && moving.step == MoveStep::Activated => &moving.to,
@@ -235,10 +236,11 @@ impl ShardRecord {
         self.moving.as_ref().is_some_and(is_target) && !self.slots.contains(node)
     }
 
-    /// The record that follows this one by a step.
+    /// Returns the record that results from `step`.
     ///
     /// # Errors
-    /// Those of the step's own function.
+    ///
+    /// The errors of the method for that step.
     pub fn after(&self, step: &RecordStep) -> Result<Self, MoveError> {
         match step {
             RecordStep::Begin { slot, to } => self.begin(*slot, to),
@@ -266,11 +268,12 @@ impl ShardRecord {
         Ok(Self { epoch: self.epoch.next(), moving, ..self.clone() })
     }
 
-    /// The second step. `fenced`: the nodes that have stored this epoch. `sources`: those of them that the new
-    /// node has copied everything from, after that.
+    /// The second step: the new node starts to serve reads. `fenced` holds the nodes that have stored this
+    /// epoch. `sources` holds those from which the new node has copied all data after they were fenced.
     ///
     /// # Errors
-    /// If the evidence does not suffice, or no move is in its first step.
+    ///
+    /// If too few nodes are fenced or were copied from, or if no move is in its first step.
     pub fn activate(&self, fenced: &BTreeSet<NodeId>, sources: &BTreeSet<NodeId>) -> Result<Self, MoveError> {
         let moving = self.moving_in(MoveStep::Begun)?;
         self.check_fenced(fenced)?;
@@ -281,9 +284,10 @@ impl ShardRecord {
         Ok(Self { epoch: self.epoch.next(), moving, ..self.clone() })
     }
 
-    /// The last step: the slot is the new node's.
+    /// The last step: the new node becomes the slot's owner.
     ///
     /// # Errors
+    ///
     /// If too few nodes have this epoch on their disks, or no move is in its second step.
     pub fn finish(&self, fenced: &BTreeSet<NodeId>) -> Result<Self, MoveError> {
         let moving = self.moving_in(MoveStep::Activated)?;
@@ -293,20 +297,22 @@ impl ShardRecord {
         Ok(Self { epoch: self.epoch.next(), slots, moving: None, ..self.clone() })
     }
 
-    /// The slot stays where it is.
+    /// Aborts the move, so that the slot stays with its old owner.
     ///
     /// # Errors
-    /// If no move is in its first step: from the second on, the new node may have answered reads.
+    ///
+    /// If no move is in its first step. From the second step on, the new node may have served reads.
     pub fn abort(&self) -> Result<Self, MoveError> {
         self.moving_in(MoveStep::Begun)?;
         Ok(Self { epoch: self.epoch.next(), moving: None, ..self.clone() })
     }
 
-    /// The same nodes with another number of slots. Nodes with the older record and those with the new one agree on who
-    /// forms a quorum, so nobody needs to be told first.
+    /// Changes the number of slots and keeps the nodes. The same sets of nodes form a quorum under the old
+    /// and the new record, so no node needs to be fenced first.
     ///
     /// # Errors
-    /// If a slot is moving, or if other nodes would form a quorum.
+    ///
+    /// If a slot is moving, or if the quorums would change.
     pub fn resize(&self, slots: &[NodeId]) -> Result<Self, MoveError> {
         if let Some(SlotMove { slot, to, .. }) = self.moving.clone() {
             return Err(MoveError::Moving { slot, to });
@@ -337,8 +343,8 @@ impl ShardRecord {
         self.deletions.last().map_or(self.settled, |deletion| deletion.epoch)
     }
 
-    /// The deletions that `node` must carry out in its copy before it acts on this record, if it has done those
-    /// up to `done`.
+    /// Returns the deletions that `node` must apply to its copy before it acts on this record, given that it
+    /// has applied those up to `done`.
     pub fn overdue(&self, node: &NodeId, done: Epoch) -> Option<Overdue> {
         let through = self.deleted_through();
         if done >= through || !self.is_writer(node) {
@@ -366,10 +372,11 @@ impl ShardRecord {
         Ok(Self { epoch, deletions, ..self.clone() })
     }
 
-    /// Drops the deletions. `known`: the nodes that have stored this epoch.
+    /// Drops the deletions from the record. `known` holds the nodes that have stored this epoch.
     ///
     /// # Errors
-    /// If there are none, or one of the shard's nodes is not known to have done them.
+    ///
+    /// If there are no deletions, or one of the shard's nodes is not known to have applied them.
     pub fn settle(&self, known: &BTreeSet<NodeId>) -> Result<Self, MoveError> {
         if self.deletions.is_empty() || !self.writers().all(|node| known.contains(node)) {
             return Err(MoveError::NotSettled);
@@ -378,8 +385,8 @@ impl ShardRecord {
         Ok(Self { epoch: self.epoch.next(), deletions: Vec::new(), settled, ..self.clone() })
     }
 
-    /// Whether these sources together have every write that was acknowledged before the move began. The node that
-    /// gives up the slot is enough; otherwise it takes so many of the others that no quorum misses all of them.
+    /// Returns whether these sources together have every write that was acknowledged before the move began.
+    /// The slot's old owner suffices. Otherwise the sources must intersect every quorum.
     pub fn covered_by(&self, slot: u8, sources: &BTreeSet<NodeId>) -> bool {
         let leaving = usize::from(slot);
         let others = self.slots.iter().enumerate().filter(|(index, _)| *index != leaving);
@@ -391,7 +398,7 @@ impl ShardRecord {
         self.moving.as_ref().filter(|moving| moving.step == step).ok_or(MoveError::NotMoving)
     }
 
-    /// Whether a quorum could still be found under an older record.
+    /// Fails if a quorum could still form under an older record.
     pub(crate) fn check_fenced(&self, fenced: &BTreeSet<NodeId>) -> Result<(), MoveError> {
         let known = self.slots.iter().filter(|node| fenced.contains(*node)).count();
         let needed = self.barrier();
@@ -399,7 +406,7 @@ impl ShardRecord {
     }
 }
 
-/// Whether the same nodes form a majority of the slots in both.
+/// Returns whether the same sets of nodes form a majority in both slot lists.
 fn has_same_quorums(now: &[NodeId], then: &[NodeId]) -> bool {
     let nodes: BTreeSet<&NodeId> = now.iter().chain(then).collect();
     if then.is_empty() || now.len().max(then.len()) > SLOTS_MAX {
@@ -413,29 +420,29 @@ fn has_same_quorums(now: &[NodeId], then: &[NodeId]) -> bool {
     (0..1_u32 << nodes.len()).all(|set| is_quorum(now, set) == is_quorum(then, set))
 }
 
-/// What a request does.
+/// The kind of a request to a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// It stores.
+    /// The request appends samples.
     Write,
-    /// It reads.
+    /// The request reads samples.
     Read,
 }
 
-/// Whether a node serves a request for a shard, by the record that it holds.
+/// The result of checking a request's epoch against the node's record of the shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fence {
-    /// Serve it.
+    /// The epochs match: serve the request.
     Current,
-    /// The request's epoch is lower than the record's: refuse, and hand over this newer record.
+    /// The request's epoch is lower than the record's: reject it, and return this newer record.
     Stale(ShardRecord),
     /// The request's epoch is higher than the record's: learn the newer record first.
     Behind,
-    /// The record names other nodes for this.
+    /// The record assigns this kind of request to other nodes.
     NotOwner,
 }
 
-/// Judges a request stamped `epoch` that reached `node`, whose own record of the shard is `mine`.
+/// Checks a request with `epoch` that reached `node`, whose own record of the shard is `mine`.
 pub fn fence(mine: Option<&ShardRecord>, node: &NodeId, epoch: Epoch, access: Access) -> Fence {
     match mine {
         None => Fence::Behind,

@@ -9,30 +9,30 @@ use crate::NodeId;
 /// A step of a move, or another change; see [`ShardRecord`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecordStep {
-    /// Begins one.
+    /// Begins a move.
     Begin {
-        /// Which slot.
+        /// The slot's index.
         slot: u8,
-        /// To whom.
+        /// The new owner.
         to: NodeId,
     },
-    /// The new node answers reads.
+    /// Lets the new node serve reads.
     Activate {
-        /// Who has the epoch on its disk.
+        /// The nodes that have stored the current epoch.
         fenced: BTreeSet<NodeId>,
-        /// From whom the new node has fetched.
+        /// The nodes from which the new node has copied data.
         sources: BTreeSet<NodeId>,
     },
-    /// The slot is the new node's.
+    /// Makes the new node the slot's owner.
     Finish {
-        /// Who has the epoch on its disk.
+        /// The nodes that have stored the current epoch.
         fenced: BTreeSet<NodeId>,
     },
-    /// The slot stays where it is.
+    /// Aborts the move.
     Abort,
-    /// The deletions are done everywhere.
+    /// Drops the deletions, which all replicas have applied.
     Settle {
-        /// Who has the epoch on its disk.
+        /// The nodes that have stored the current epoch.
         known: BTreeSet<NodeId>,
     },
     /// The same nodes fill another number of slots.

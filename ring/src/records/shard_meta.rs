@@ -1,4 +1,4 @@
-//! The metadata of a shard, on which its replicas agree: they apply the same log, command by command.
+//! Per-shard metadata: the state machine of a shard's Raft group.
 //!
 //! Pure and deterministic: the same commands give the same state everywhere.
 
@@ -20,7 +20,7 @@ const SEALED_MAX: usize = 4096;
 /// A shard's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardMeta {
-    /// Who owns it; none before the first command.
+    /// The shard's record, or `None` before the first command.
     pub record: Option<ShardRecord>,
     /// The manifest: windows that are the same on all replicas, by their first millisecond. Only the latest ones
     /// are kept.
@@ -29,46 +29,46 @@ pub struct ShardMeta {
     pub history: VecDeque<RecordChange>,
 }
 
-/// A window of time that does not change any more.
+/// A time window whose samples were verified to be the same on all replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedWindow {
     /// How often it was sealed: late samples and deletions open it again.
     pub generation: u32,
-    /// Digest of its samples; none while it is open again.
+    /// Digest of the window's samples, or `None` while it is open again.
     pub digest: Option<[u8; 32]>,
 }
 
 /// A change of a shard's record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordChange {
-    /// When (Unix milliseconds), by the clock of the node that asked for it.
+    /// Time of the change (Unix milliseconds), by the clock of the proposing node.
     pub at_ms: i64,
-    /// The record since then.
+    /// The record after the change.
     pub record: ShardRecord,
 }
 
-/// What can happen to a shard's metadata.
+/// A command that changes a shard's metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardCommand {
     /// The first record. Changes nothing if there already is one.
     Found(ShardRecord),
     /// A step of a move.
     Step {
-        /// When (Unix milliseconds), by the clock of the node that asks.
+        /// Time of the proposal (Unix milliseconds), by the clock of the proposing node.
         at_ms: i64,
-        /// The epoch of the record that it follows.
+        /// The epoch of the record to which the step applies.
         epoch: Epoch,
-        /// Which step.
+        /// The step.
         step: RecordStep,
     },
     /// Deletes samples. Changes nothing if the record already lists the deletion.
     Delete {
-        /// Of the deletion.
+        /// The deletion's id.
         id: Uuid,
         /// The samples that match any of these.
         selections: Vec<Selection>,
     },
-    /// All replicas hold the same in a window.
+    /// Records that all replicas hold the same samples in a window.
     Seal {
         /// The epoch of the record whose nodes were compared.
         epoch: Epoch,
@@ -125,12 +125,12 @@ impl ShardMeta {
         Ok(())
     }
 
-    /// Whether the window that begins there is known to be the same on all replicas.
+    /// Returns whether the window that starts at `window_ms` is known to be the same on all replicas.
     pub fn is_sealed(&self, window_ms: i64) -> bool {
         self.sealed.get(&window_ms).is_some_and(|sealed| sealed.digest.is_some())
     }
 
-    /// Whether the window that begins there is known to have this digest on all replicas.
+    /// Returns whether the window that starts at `window_ms` is known to have this digest on all replicas.
     pub fn is_sealed_as(&self, window_ms: i64, digest: &[u8; 32]) -> bool {
         self.sealed.get(&window_ms).is_some_and(|sealed| sealed.digest.as_ref() == Some(digest))
     }
@@ -150,7 +150,7 @@ impl ShardMeta {
     }
 }
 
-/// Whether a deletion may change the window that begins there.
+/// Returns whether a deletion overlaps the window that starts at `window_ms`.
 fn concerns(selection: &Selection, window_ms: i64) -> bool {
     selection.start.0 < window_ms.saturating_add(WINDOW_MS) && window_ms <= selection.end.0
 }

@@ -1,40 +1,41 @@
-//! A node's part in moves: it receives the shards that move to it, and deletes its copies of those that moved
+//! State machines for a node's part in moves: receiving a shard, and deleting the copy of a shard that moved
 //! away.
 //!
-//! Pure: [`Taking`] and [`Leaving`] return the next step, and the caller reports the result. Nodes
-//! (`cluster/src/shards/moves.rs`) and the simulator (`replication/tests/sim/node/mover.rs`) run the same code. Every
-//! step can be repeated: after a crash or an error, the node starts again with the current record. `record.rs`
-//! explains the order of the steps.
+//! [`IncomingMove`] and [`ReplicaCleanup`] are pure: they return the next step, and the caller reports the
+//! result. Nodes (`cluster/src/shards/moves.rs`) and the simulator (`replication/tests/sim/node/mover.rs`)
+//! run the same code. Every step can be repeated: after a crash or an error, the node starts again with the
+//! current record. `record.rs` explains the order of the steps.
 
 use std::collections::BTreeSet;
 
 use crate::{MoveError, MoveStep, NodeId, RecordStep, ShardRecord, SlotMove};
 
-/// One step of a move, on its target node.
+/// Progress of one phase of a move on its target node.
 #[derive(Clone, Debug)]
 pub struct Taking {
     record: ShardRecord,
     moving: SlotMove,
-    /// The nodes that have stored the record; `None`: no node was told yet.
+    /// The nodes that have stored the record, or `None` if it has not been sent yet.
     fenced: Option<BTreeSet<NodeId>>,
     /// The nodes that the shard is still to be copied from, the next one last.
     left: Vec<NodeId>,
     sources: BTreeSet<NodeId>,
 }
 
-/// What comes next.
+/// The next step of an [`IncomingMove`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TakingStep {
     /// Send the record to the nodes of the shard's slots, and report which of them have stored it.
     Fence,
-    /// Take all that this node has of the shard.
+    /// Copy all of this node's data for the shard.
     Fetch(NodeId),
-    /// Have this decided.
+    /// Propose this step to the shard's Raft group.
     Decide(RecordStep),
 }
 
 impl Taking {
-    /// The step that a record requires of a node; `None` if no slot of the shard moves there.
+    /// Starts the phase that `record` requires of node `me`. Returns `None` if no slot of the shard moves to
+    /// it.
     pub fn new(me: &NodeId, record: ShardRecord) -> Option<Self> {
         let moving = record.moving.clone().filter(|moving| moving.to == *me)?;
         // A node that fills another slot has that slot's data.
@@ -42,22 +43,22 @@ impl Taking {
         Some(Self { record, moving, fenced: None, left: Vec::new(), sources })
     }
 
-    /// The record that asks for it.
+    /// Returns the record that contains the move.
     pub fn record(&self) -> &ShardRecord {
         &self.record
     }
 
-    /// How far the move is.
+    /// Returns the phase of the move.
     pub fn step(&self) -> MoveStep {
         self.moving.step
     }
 
-    /// Who gives the slot away.
+    /// Returns the slot's old owner.
     pub fn from(&self) -> &NodeId {
         &self.record.slots[usize::from(self.moving.slot)]
     }
 
-    /// What comes next.
+    /// Returns the next step.
     pub fn next(&self) -> TakingStep {
         let Some(fenced) = self.fenced.clone() else { return TakingStep::Fence };
         match (self.moving.step, self.left.last()) {
@@ -84,46 +85,47 @@ impl Taking {
         Ok(())
     }
 
-    /// Reports that all data of the node in [`TakingStep::Fetch`] is durable here.
+    /// Reports that all data of the node in [`IncomingMoveStep::Fetch`] is durable on this node.
     pub fn fetched(&mut self) {
         self.sources.extend(self.left.pop());
     }
 }
 
-/// The old copy of a shard that moved away. It can be deleted once the new owners all hold the same. `D`: what a
-/// node reports about its copy.
+/// Decides whether a node can delete its copy of a shard that moved away, which is safe once all current
+/// owners hold the same data. `D` is the summary that each owner reports of its copy.
 #[derive(Clone, Debug)]
 pub struct Leaving<D> {
-    /// Who is still to be asked, the next one last.
+    /// The owners that are still to be checked, the next one last.
     left: Vec<NodeId>,
     first: Option<D>,
 }
 
-/// What comes next.
+/// The next step of a [`ReplicaCleanup`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeavingStep {
-    /// Ask this node what it holds of the shard.
+    /// Request this node's summary of the shard.
     Ask(NodeId),
     /// Delete the copy, unless the shard has another record by now.
     Delete,
 }
 
 impl<D: PartialEq> Leaving<D> {
-    /// `None` while the node must keep the shard, or may still need it.
+    /// Returns `None` while the node must keep the shard, or may still need it.
     pub fn new(me: &NodeId, record: &ShardRecord) -> Option<Self> {
         let is_others = record.moving.is_none() && !record.is_writer(me);
         is_others.then(|| Self { left: record.holders().rev().cloned().collect(), first: None })
     }
 
-    /// What comes next.
+    /// Returns the next step.
     pub fn next(&self) -> LeavingStep {
         self.left.last().cloned().map_or(LeavingStep::Delete, LeavingStep::Ask)
     }
 
-    /// The node that was asked holds this.
+    /// Records the summary of the node in [`CleanupStep::Check`].
     ///
     /// # Errors
-    /// Another node's report, if it differs: the copy stays for now.
+    ///
+    /// Returns the first node's summary if this one differs. The copy must then be kept for now.
     pub fn heard(&mut self, held: D) -> Result<(), &D> {
         self.left.pop();
         if self.first.is_none() {

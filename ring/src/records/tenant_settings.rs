@@ -3,63 +3,66 @@
 use saturn_model::Limits;
 
 pub(super) const DAY_MS: u64 = 24 * 3_600_000;
-/// A value of [`Unit::Kept`]: for ever.
+/// The value of a [`SettingUnit::Retention`] setting that means forever.
 pub const FOR_EVER: u64 = u64::MAX;
 
 /// Name of the setting for how long samples are kept.
 pub const RETENTION: &str = "retention";
-/// Name of the setting for how long the edges of half-hours are kept.
+/// Name of the setting for the retention of the 30-minute downsampling tier.
 pub const RETENTION_HALF_HOURS: &str = "retention_half_hours";
-/// Name of the setting for how long the edges of quarters of days are kept.
+/// Name of the setting for the retention of the 6-hour downsampling tier.
 pub const RETENTION_QUARTER_DAYS: &str = "retention_quarter_days";
-/// Name of the setting for how long the edges of every five minutes are kept.
+/// Name of the setting for the retention of the 5-minute downsampling tier.
 pub(super) const RETENTION_FIVE_MINUTES: &str = "retention_five_minutes";
-/// Settings that a tenant can also have for some of its series. Then a selector follows the name: `retention{job="ledger"}`. Where
-/// one of the others is not set, it is as `retention`, and no five minutes are kept.
+/// The retention settings. A tenant can also set them for some of its series, with a selector after the name:
+/// `retention{job="ledger"}`. If only `retention` is set, it also applies to the 30-minute and 6-hour tiers,
+/// and the 5-minute tier is off.
 pub(super) const KEPT: [&str; 4] =
     [RETENTION, RETENTION_HALF_HOURS, RETENTION_QUARTER_DAYS, RETENTION_FIVE_MINUTES];
 /// Name of the setting that says when a replica acknowledges a write.
 pub const DURABILITY: &str = "durability";
 /// Name of the setting for the number of shards.
 pub const SHARDS: &str = "shards";
-/// Name of the setting that turns all requests of a tenant away.
+/// Name of the setting that rejects all requests of a tenant.
 pub const SUSPENDED: &str = "suspended";
-/// Name of the setting that says whether senders over their rate should send again.
+/// Name of the setting that says whether clients over their rate limit should retry.
 pub const DELAY_WRITES: &str = "delay_writes";
-/// Name of the setting that says whether the archive has the tenant's samples as tables, too.
+/// Name of the setting that enables the Parquet export of the tenant's samples to the archive.
 pub const OPEN_TABLE: &str = "open_table";
-/// A value of [`Unit::Count`] and [`Unit::Bytes`], where the setting allows it: no limit.
+/// The value of a [`SettingUnit::Count`] or [`SettingUnit::Bytes`] setting that means no limit, where the
+/// setting allows it.
 pub const UNLIMITED: u64 = u64::MAX;
 
-/// What a value counts.
+/// The unit of a setting's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// Things.
+    /// A plain number.
     Count,
     /// Bytes.
     Bytes,
     /// Milliseconds.
     Time,
-    /// Milliseconds, or [`FOR_EVER`].
+    /// Milliseconds, or [`FOREVER`].
     Kept,
-    /// 0: an fdatasync; 1: the write to the log, which is synced at an interval.
+    /// 0: acknowledge after fdatasync. 1: acknowledge after the write to the WAL, which is synced at an
+    /// interval.
     Durability,
     /// 0: no; 1: yes.
     Switch,
 }
 
-/// A setting that tenants have, or API keys.
+/// The definition of a setting of tenants or API keys.
 #[derive(Clone, Copy, Debug)]
 pub struct TenantSetting {
-    /// Its name.
+    /// The setting's name.
     pub name: &'static str,
-    /// What its value counts.
+    /// The unit of its value.
     pub unit: Unit,
-    /// The least that is accepted.
+    /// The minimum value.
     pub min: u64,
-    /// The most that is accepted.
+    /// The maximum value.
     pub max: u64,
-    /// One sentence for operators.
+    /// Help text for operators.
     pub help: &'static str,
 }
 
@@ -282,7 +285,7 @@ const QUERY_RATE: TenantSetting = TenantSetting {
     help: "Maximum number of queries and similar requests per second, on all nodes together.",
 };
 
-/// What can be set for an API key.
+/// The settings of API keys.
 pub const KEY_SETTINGS: &[TenantSetting] = &[
     TenantSetting {
         name: CRITICAL,
@@ -295,17 +298,17 @@ pub const KEY_SETTINGS: &[TenantSetting] = &[
     WRITE_BURST,
     QUERY_RATE,
 ];
-/// Name of the setting of keys whose requests come first.
+/// Name of the API key setting that gives the key's requests priority.
 pub const CRITICAL: &str = "critical";
 
 impl TenantSetting {
-    /// The setting of a name.
+    /// Returns the tenant setting with this name, ignoring any selector.
     pub fn named(name: &str) -> Option<&'static Self> {
         let name = selector_of(name).map_or(name, |(name, _)| name);
         TENANT_SETTINGS.iter().find(|setting| setting.name == name)
     }
 
-    /// The setting of a name that keys have.
+    /// Returns the API key setting with this name.
     pub fn of_keys(name: &str) -> Option<&'static Self> {
         KEY_SETTINGS.iter().find(|setting| setting.name == name)
     }
@@ -315,7 +318,7 @@ impl TenantSetting {
         (self.min..=self.max).contains(&value) || (self.unit == Unit::Kept && value == FOR_EVER)
     }
 
-    /// A value as operators write it.
+    /// Formats a value as operators write it.
     pub fn text(&self, value: u64) -> String {
         match (self.unit, value) {
             (Unit::Kept, FOR_EVER) => "forever".to_owned(),
@@ -328,7 +331,7 @@ impl TenantSetting {
         }
     }
 
-    /// What holds where nothing is set.
+    /// Returns the built-in default.
     pub(super) fn built_in(&self) -> u64 {
         let mut limits = Limits::default();
         match limits.by_name().into_iter().find(|(name, _)| *name == self.name) {
@@ -341,13 +344,13 @@ impl TenantSetting {
     }
 }
 
-/// The name and the selector of a setting for some series.
+/// Splits a per-series retention setting into its name and its selector. Returns `None` for other settings.
 pub fn selector_of(name: &str) -> Option<(&str, &str)> {
     let (setting, selector) = name.split_at(name.find('{')?);
     KEPT.contains(&setting).then_some((setting, selector))
 }
 
-/// The shortest text of a duration in one unit.
+/// Formats a duration in the largest unit that divides it.
 fn duration(ms: u64) -> String {
     let units = [("d", DAY_MS), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
     match units.into_iter().find(|(_, length)| ms > 0 && ms.is_multiple_of(*length)) {

@@ -1,12 +1,13 @@
-//! The cluster's tenant settings: retention, durability, number of shards, and limits.
+//! The cluster's tenant settings: retention, durability, shuffle shard size, and limits.
 //!
-//! Group 0 replicates them, so they are the same on all nodes. A tenant without its own value uses the default,
-//! and a default that is not set is built in. Pure.
+//! Group 0 replicates the settings, so they are the same on all nodes. A tenant without its own value uses
+//! the cluster's default, and an unset default falls back to the built-in value. The code is pure.
 //!
-//! **Number of shards.** Queries must read every shard that has samples of a tenant. So a new number takes effect
-//! in two steps: first, queries read as many shards as the old and the new number require; once enough nodes know
-//! that, so that no query can miss a shard, writes use the new number ([`Tenants::use_spreads`]). Queries keep
-//! reading the largest number until the old samples have expired ([`Tenants::narrow`]).
+//! **Shuffle shard size.** Queries must read every shard that has samples of a tenant, so a new size takes
+//! effect in two steps. First, queries read as many shards as the old and the new size require. Once enough
+//! nodes know that, so that no query can miss a shard, writes use the new size
+//! ([`TenantConfigs::apply_shard_sizes`]). Queries keep reading the larger number until the old samples have
+//! expired ([`TenantConfigs::narrow_reads`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,40 +22,41 @@ use crate::Spread;
 /// Samples are certainly deleted this long after they expire, because retention drops whole days.
 const SURELY_GONE_MS: u64 = 2 * DAY_MS;
 
-/// What is set for all tenants.
+/// The settings of all tenants: defaults and per-tenant overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenants {
-    /// The tenant of requests that do not name one. `None`: the cluster has not decided about tenants yet.
+    /// The tenant of requests that do not name one. `None` until the tenant settings are initialised.
     pub unnamed: Option<TenantId>,
     /// The default settings.
     pub default: TenantRecord,
-    /// What some have of their own.
+    /// Per-tenant overrides.
     pub records: BTreeMap<TenantId, TenantRecord>,
-    /// The version of the member list from which on queries read all wanted shards.
+    /// The version of the member list since which queries read all desired shards.
     pub widened: u64,
-    /// The version that a node needs for its queries to be answered: with an older one it might miss shards.
+    /// The minimum member list version that a querying node must have. With an older one it might miss
+    /// shards.
     pub required: u64,
 }
 
-/// What is set for one tenant, or for all others.
+/// The overrides of one tenant, or the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantRecord {
     /// Values by the names of [`TENANT_SETTINGS`], except the number of shards. Names from later versions of
     /// Saturn are kept.
     pub settings: BTreeMap<String, u64>,
-    /// Its number of shards; `None`: the default.
+    /// The shuffle shard size, or `None` for the default.
     pub spread: Option<TenantSpread>,
-    /// Its ingest settings as YAML: relabel rules and the like. Empty: those of the default.
+    /// Ingest settings as YAML, such as relabel rules. If empty, the default applies.
     #[serde(default)]
     pub ingest: String,
 }
 
-/// The current and the wanted number of shards of a tenant.
+/// The current and the desired shuffle shard size of a tenant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantSpread {
-    /// The wanted number of shards for writes; `None`: the default.
+    /// The desired number of shards for writes, or `None` for the default.
     pub wanted: Option<u16>,
-    /// What holds now.
+    /// The sizes that are in effect.
     pub now: Spread,
     /// Since when (Unix milliseconds) writes use fewer shards than queries.
     pub narrowed_ms: i64,
@@ -67,11 +69,11 @@ impl TenantSpread {
     }
 }
 
-/// New values by name; `None`: that of the default.
+/// New values by setting name. `None` resets a setting to the default.
 pub type TenantChanges = BTreeMap<String, Option<u64>>;
 
 impl Tenants {
-    /// Whether the cluster has decided about tenants.
+    /// Returns whether the cluster has initialised its tenant settings.
     pub fn is_decided(&self) -> bool {
         self.unnamed.is_some()
     }
@@ -83,20 +85,22 @@ impl Tenants {
         own.or_else(default).unwrap_or_else(|| setting.built_in())
     }
 
-    /// What is set for a tenant or for all, and for these series or for all.
+    /// Returns the explicitly configured value for a tenant (or the defaults) and a selector (empty for all
+    /// series), including values implied by `retention`.
     fn set_value(&self, tenant: Option<&TenantId>, name: &str, selector: &str) -> Option<u64> {
         let own = |name: &str| self.own_value(tenant, &format!("{name}{selector}"));
         let implied = |retention| if name == RETENTION_FIVE_MINUTES { 0 } else { retention };
         own(name).or_else(|| own(RETENTION).filter(|_| KEPT.contains(&name)).map(implied))
     }
 
-    /// How long samples, half-hours, quarter-days and five minutes of a tenant are kept, in milliseconds or [`FOR_EVER`].
+    /// Returns a tenant's retention of raw samples and of the 30-minute, 6-hour and 5-minute tiers, in
+    /// milliseconds or [`FOREVER`].
     pub fn kept(&self, tenant: Option<&TenantId>) -> [u64; 4] {
         KEPT.map(|name| self.value(tenant, TenantSetting::named(name).expect("it is in the table")))
     }
 
-    /// The same for series with times of their own: tenant, selector and times. If several selectors match a series, the longest time
-    /// for samples counts: that comes first.
+    /// Returns the per-series retention overrides as tenant, selector and retentions. If several selectors
+    /// match a series, the longest raw retention applies, so it is sorted first.
     pub fn kept_of_series(&self) -> Vec<(&TenantId, &str, [u64; 4])> {
         let mut all = Vec::new();
         for (tenant, record) in &self.records {
@@ -131,7 +135,7 @@ impl Tenants {
         &own.unwrap_or(&self.default).ingest
     }
 
-    /// Replaces them. Returns a description of the change, if there was one.
+    /// Replaces the ingest settings. Returns a description of the change, if there was one.
     pub(crate) fn set_ingest(&mut self, tenant: Option<&TenantId>, text: String) -> Option<String> {
         let record = match tenant {
             Some(tenant) => self.records.entry(tenant.clone()).or_default(),
@@ -143,7 +147,7 @@ impl Tenants {
         is_new.then(|| format!("{}: new ingest settings", whose(tenant)))
     }
 
-    /// Over how many shards a tenant is spread now.
+    /// Returns a tenant's current shuffle shard size.
     pub fn spread(&self, tenant: &TenantId) -> Spread {
         let own = self.records.get(tenant).and_then(|record| record.spread);
         own.or(self.default.spread).unwrap_or_default().now
@@ -168,13 +172,13 @@ impl Tenants {
         limits
     }
 
-    /// Whether a setting of [`Unit::Switch`] is on for a tenant.
+    /// Returns whether a [`SettingUnit::Boolean`] setting is enabled for a tenant.
     pub fn is_on(&self, tenant: &TenantId, name: &str) -> bool {
         let setting = TenantSetting::named(name).expect("it is in the table");
         self.value(Some(tenant), setting) != 0
     }
 
-    /// What would hold after changes.
+    /// Returns a copy with the changes applied.
     #[must_use]
     pub fn with(&self, tenant: Option<&TenantId>, changes: &TenantChanges) -> Self {
         let mut changed = self.clone();
@@ -232,7 +236,7 @@ impl Tenants {
         own.chain(self.default.spread.as_mut())
     }
 
-    /// Has queries ask all that is wanted.
+    /// Extends reads to all desired shards.
     fn widen(&mut self, version: u64) {
         let default = self.default_wanted();
         let mut is_wider = false;
@@ -254,7 +258,8 @@ impl Tenants {
         spreads.any(|spread| spread.now.written != spread.wanted.unwrap_or(default))
     }
 
-    /// Enough nodes query all wanted shards since version `widened`: writes use the wanted shards from now on.
+    /// Switches writes to the desired shards, once enough nodes have version `widened` and therefore query
+    /// them.
     pub(crate) fn use_spreads(&mut self, widened: u64, at_ms: i64) -> Option<String> {
         if self.widened != widened || !self.is_spreading() {
             return None;
@@ -310,7 +315,7 @@ impl Tenants {
                 spread.now.read = spread.now.written;
             }
         }
-        // A tenant that uses the default for good needs no record.
+        // A tenant whose size has converged to the default needs no override.
         let default = self.default.spread.unwrap_or_default().now;
         for record in self.records.values_mut() {
             let is_like_default = |spread: &TenantSpread| {
@@ -330,7 +335,7 @@ fn whose(tenant: Option<&TenantId>) -> String {
     tenant.map_or_else(|| "all tenants".to_owned(), |tenant| format!("tenant {tenant}"))
 }
 
-/// The wider one of two numbers of shards, of which 0 means all.
+/// Returns the larger of two shard counts, where 0 means all shards.
 fn widest(a: u16, b: u16) -> u16 {
     if a == 0 || b == 0 { 0 } else { a.max(b) }
 }
@@ -454,8 +459,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever operators change, in any order: queries with the required version read every shard that still
-        /// has samples.
+        /// After any sequence of changes, queries with the required version read every shard that still has
+        /// samples.
         #[test]
         fn queries_miss_nothing(steps in proptest::collection::vec((0_u8..4, 0_u8..3, 0_u16..5), 1..30)) {
             let mut tenants = Tenants::default();

@@ -1,14 +1,15 @@
-//! Every order of events of one day of a shard that goes to the archive: three replicas that miss writes and repair each other, a sample that
-//! comes late, leaders that are replaced without noticing and die between any two steps, samples that retention takes.
+//! Model check of archiving one day of a shard. It explores all orders of these events: three replicas miss
+//! writes and repair each other, a sample arrives late, leaders are replaced without noticing or die between
+//! any two steps, and retention drops samples.
 //!
-//! The index and its rules are those of the shipped code. A variant leaves a rule out; each rule is there because an acknowledged sample is lost
-//! without it.
+//! The model uses the production index and its rules. Each variant disables one rule, and shows that an
+//! acknowledged sample is lost without it.
 
 use saturn_ring::{ArchiveIndex, ArchivedObject};
 
 use crate::search;
 
-/// Bounds the search, should a change of the rules make it endless.
+/// Bounds the search, in case a change of the rules makes it endless.
 const STATES_MAX: usize = 12_000_000;
 const REPLICAS: usize = 3;
 const OBJECTS: usize = 4;
@@ -16,20 +17,20 @@ const TERMS: u8 = 3;
 const DAY: &str = "day";
 const NONE: u8 = u8::MAX;
 
-/// Which rules hold.
+/// The protocol rules that are enabled.
 #[derive(Clone, Copy, Debug)]
 struct Rules {
-    /// A leader uploads only what all replicas hold alike.
+    /// A leader uploads only data that is identical on all replicas.
     alike: bool,
     /// A name is used once.
     new_names: bool,
-    /// Replicas let go only what a catalogue lists.
+    /// Replicas evict only data that a catalogue lists.
     listed_first: bool,
-    /// Replicas compare what they have with what the archive has.
+    /// Replicas compare their samples with the archive's.
     compare: bool,
     /// A leader spares objects of its own term.
     spare_own_term: bool,
-    /// The group refuses leaders of past terms.
+    /// The group rejects leaders of past terms.
     terms: bool,
 }
 
@@ -42,7 +43,7 @@ const SHIPPED: Rules = Rules {
     terms: true,
 };
 
-/// An object in the bucket; `term` 0: there is none.
+/// An object in the bucket. A `term` of 0 means no object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Object {
     term: u8,
@@ -50,7 +51,7 @@ struct Object {
     is_there: bool,
 }
 
-/// What the group knows, or what a leader believes that it knows.
+/// The archive index of the group, or a leader's possibly stale view of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Index {
     /// Number of the object plus one, and its revision and content.
@@ -66,17 +67,17 @@ struct Leader {
     replica: u8,
     term: u8,
     index: Index,
-    /// The object that it has uploaded and not named yet; `NONE`: no one.
+    /// The object that the leader has uploaded but not yet added to the index, or `NONE`.
     uploaded: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct State {
-    /// The samples of each replica as bits; `NONE`: they were let go.
+    /// The samples of each replica as bits, or `NONE` if they were evicted.
     held: [u8; REPLICAS],
-    /// What was acknowledged.
+    /// The acknowledged samples.
     acked: u8,
-    /// What all held alike when they were compared last; `NONE`: never.
+    /// The samples on which all replicas agreed at the last comparison, or `NONE` before the first.
     alike: u8,
     objects: [Object; OBJECTS],
     /// By revision: the object of the catalogue, plus one.
@@ -91,7 +92,7 @@ fn name(object: u8) -> String {
     object.to_string()
 }
 
-/// As the shipped type has it.
+/// Converts the model's index to the production type.
 fn shipped(index: &Index) -> ArchiveIndex {
     let mut all = ArchiveIndex { listed: u64::from(index.listed), ..ArchiveIndex::default() };
     if let Some(object) = index.object.checked_sub(1) {
@@ -118,7 +119,8 @@ fn first() -> State {
 }
 
 fn of_replicas(s: &State, next: &mut Vec<(State, String)>) {
-    // Two of three replicas acknowledge the late sample. Whoever has let the day go takes none of it.
+    // Two of three replicas acknowledge the late sample. A replica that has evicted the day does not accept
+    // it.
     for missing in 0..REPLICAS {
         let takes = (0..REPLICAS).filter(|replica| *replica != missing);
         if s.acked & 2 == 0 && takes.clone().all(|replica| s.held[replica] != NONE) {
@@ -171,7 +173,7 @@ fn of_leaders(rules: Rules, s: &State, next: &mut Vec<(State, String)>) {
         };
         let is_heard = leader.term == s.term || !rules.terms;
         let held = s.held[usize::from(leader.replica)];
-        // It uploads what it has, if the archive has something else.
+        // The leader uploads its samples if the archive has different ones.
         let is_due = held != NONE && (leader.index.object == 0 || leader.index.content != held);
         if leader.uploaded == NONE && is_due && (s.alike == held || !rules.alike) {
             let same = s
@@ -234,7 +236,7 @@ fn of_leaders(rules: Rules, s: &State, next: &mut Vec<(State, String)>) {
     }
 }
 
-/// Whether everything acknowledged can still be read, and restored once no replica has it.
+/// Returns a violation unless all acknowledged samples can be read, and restored once no replica has them.
 fn verdict(s: &State) -> Option<&'static str> {
     let held = s.held.iter().filter(|held| **held != NONE).fold(0, |all, held| all | held);
     let missing = s.acked & !held;

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 pub(crate) const SECRET: &[u8] = b"the secret of the simulated cluster";
 
-/// A packet under way.
+/// A packet in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Packet {
     pub(crate) from: SocketAddr,
@@ -27,7 +27,7 @@ pub(crate) struct Cluster {
     pub(crate) events: Vec<(SocketAddr, MembershipEvent)>,
     /// Every packet ever sent.
     pub(crate) sent: Vec<Packet>,
-    /// Packets lost, of each hundred.
+    /// Percentage of packets that are lost.
     pub(crate) loss_percent: u64,
     /// Nodes on the far side of a partition.
     pub(crate) far_side: BTreeSet<SocketAddr>,
@@ -79,7 +79,7 @@ impl Cluster {
         z ^ (z >> 31)
     }
 
-    /// What a node would start from; nodes 0, 1 and 2 are the seeds.
+    /// Returns the configuration of a node. Nodes 0, 1 and 2 are the seeds.
     pub(crate) fn config(&mut self, me: Member) -> MembershipConfig {
         self.boots += 1000;
         let (a, b) = (self.random(), self.random());
@@ -113,7 +113,7 @@ impl Cluster {
         self.nodes.get_mut(&addr(node)).expect("the node runs")
     }
 
-    /// Hands a packet to a node, now.
+    /// Delivers a packet to its destination immediately.
     pub(crate) fn deliver(&mut self, packet: &Packet) {
         let mut actions = Vec::new();
         if let Some(node) = self.nodes.get_mut(&packet.to) {
@@ -142,7 +142,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass.
+    /// Advances the simulation by `time`.
     pub(crate) fn run(&mut self, time: Duration) {
         let end = self.now + time;
         loop {
@@ -171,7 +171,7 @@ impl Cluster {
         self.run(Duration::from_secs(secs));
     }
 
-    /// Lets time pass until `condition` holds; fails the test after `secs`.
+    /// Advances the simulation until `condition` holds. Fails the test after `secs`.
     pub(crate) fn run_until(&mut self, secs: u64, condition: impl Fn(&Self) -> bool) -> Duration {
         let start = self.now;
         while !condition(self) {
@@ -195,7 +195,7 @@ impl Cluster {
         })
     }
 
-    /// What each node thinks of each.
+    /// Returns each node's view of all members.
     pub(crate) fn views(&self) -> BTreeMap<SocketAddr, Vec<String>> {
         let view = |node: &Membership| {
             node.members()

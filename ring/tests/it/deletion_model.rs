@@ -1,9 +1,9 @@
-//! Every order of events of one deletion in a shard of which a slot may move meanwhile: one sample, which was acknowledged
-//! before, one read after the deletion was answered, nodes that hear of records when they do, appends that are let in
-//! and stored later, replicas that repair each other.
+//! Model check of one deletion in a shard, during which a slot may move. It explores all orders of these
+//! events: one sample is acknowledged before the deletion, one read starts after it, nodes learn of records
+//! at any time, appends are admitted and stored later, and replicas repair each other.
 //!
-//! The records, fences and conditions are those of the shipped code. A variant leaves a rule out; each rule is there
-//! because a sample that was deleted is read again without it.
+//! The model uses the production records, fences and conditions. Each variant disables one rule, and shows
+//! that a deleted sample is read again without it.
 
 use std::collections::BTreeSet;
 
@@ -14,23 +14,24 @@ use uuid::Uuid;
 use crate::search::{self, NAMES, mask, node, nodes};
 
 const D: usize = 3;
-/// Bounds the search, should a change of the rules make it endless.
+/// Bounds the search, in case a change of the rules makes it endless.
 const STATES_MAX: usize = 8_000_000;
 /// No request yet.
 const NONE: u8 = u8::MAX;
 
-/// Which rules hold.
+/// The protocol rules that are enabled.
 #[derive(Clone, Copy, Debug)]
 struct Rules {
     /// A node deletes before it acts on the record.
     delete_first: bool,
-    /// A node that deletes waits for appends that it has let in.
+    /// A node that deletes waits for the appends that it has admitted.
     wait_for_appends: bool,
-    /// The request is answered when enough readers know the record, not only enough slots.
+    /// The deletion is acknowledged when enough readers know the record, not only enough slots.
     readers_count: bool,
-    /// A source gives what it has under exactly the record of who fetches, and a fetch begins anew under a new one.
+    /// A source serves a fetch only under exactly the fetching node's record, and a fetch restarts under a
+    /// new record.
     same_record: bool,
-    /// A node refuses reads of past records.
+    /// A node rejects reads under past records.
     read_fence: bool,
 }
 
@@ -46,43 +47,44 @@ const SHIPPED: Rules = Rules {
 struct State {
     /// The committed record.
     record: u8,
-    /// What each node holds on its disk.
+    /// The record that each node has on its disk.
     known: [u8; 4],
-    /// Who has done the deletion.
+    /// The nodes that have applied the deletion.
     done: u8,
-    /// The record under which the write was sent, to whom it is still on its way, and who has let it in and not stored
-    /// it yet.
+    /// The record under which the write was sent, the nodes to which it is in flight, and the nodes that have
+    /// admitted but not stored it.
     write: u8,
     pending: u8,
     admitted: u8,
-    /// Who has stored it, until that is enough.
+    /// The nodes that have stored the write, until they are a quorum.
     acks: u8,
     acked: bool,
-    /// Who holds the sample.
+    /// The nodes that hold the sample.
     holders: u8,
-    /// From whom D has fetched.
+    /// The nodes from which D has fetched.
     sources: u8,
-    /// Whether the deletion was answered.
+    /// Whether the deletion was acknowledged.
     answered: bool,
-    /// The record under which the read was sent, who answered, and whether anybody has found the sample.
+    /// The record under which the read was sent, the nodes that replied, and whether any of them returned the
+    /// sample.
     read: u8,
     replies: u8,
     found: bool,
 }
 
-/// A record, and how it came about.
+/// A record and the transition that produced it.
 struct Step {
     record: ShardRecord,
-    /// None of the first one.
+    /// `None` for the first record.
     parent: Option<u8>,
     name: &'static str,
     is_deleted: bool,
 }
 
-/// All records that there can be: a move in its steps, with the deletion at any time.
+/// All possible records: the steps of a move, with the deletion at any point.
 struct Table {
     steps: Vec<Step>,
-    /// By record: those that it follows, itself included, the first one first.
+    /// For each record, its ancestors and itself, oldest first.
     pasts: Vec<Vec<u8>>,
 }
 
@@ -137,7 +139,7 @@ impl Table {
         self.pasts[usize::from(later)].contains(&earlier)
     }
 
-    /// Who knows a record or one that follows it.
+    /// Returns the nodes that have this record or a later one.
     fn fenced(&self, s: &State, at: u8) -> BTreeSet<NodeId> {
         nodes((0..4).filter(|index| self.follows(s.known[*index], at)).fold(0, |all, index| all | 1 << index))
     }
@@ -148,13 +150,14 @@ impl Table {
         record.slot_members().filter(complete).count() >= record.quorum()
     }
 
-    /// Whether a node that holds one record serves a request under another, and which record it holds then.
+    /// Returns the record that a node has after it serves a request under record `requested`, or `None` if it
+    /// rejects the request.
     fn serves(&self, held: u8, index: usize, asked: u8, access: Access) -> Option<u8> {
         let verdict =
             |held: u8| fence(Some(self.record(held)), &node(index), self.record(asked).epoch, access);
         match verdict(held) {
             Fence::Current => Some(held),
-            // It is handed the newer record first.
+            // The node first receives the newer record.
             Fence::Behind => (verdict(asked) == Fence::Current).then_some(asked),
             Fence::Stale(_) | Fence::NotOwner => None,
         }
@@ -227,7 +230,7 @@ fn successors(table: &Table, rules: Rules, s: &State, next: &mut Vec<(State, Str
     }
 }
 
-/// What one node may do next.
+/// Adds the transitions of one node.
 fn node_steps(table: &Table, rules: Rules, s: &State, index: usize, next: &mut Vec<(State, String)>) {
     let (bit, name) = (1_u8 << index, NAMES[index]);
     if s.pending & bit != 0 {
@@ -266,7 +269,8 @@ fn node_steps(table: &Table, rules: Rules, s: &State, index: usize, next: &mut V
     take(table, rules, s, index, next);
 }
 
-/// D fetches from a node, or another node of the shard repairs from it. What was let in is waited for by who gives.
+/// Adds the transitions in which D fetches from a node, or another replica repairs from it. The source waits
+/// for its admitted appends.
 fn take(table: &Table, rules: Rules, s: &State, from: usize, next: &mut Vec<(State, String)>) {
     let bit = 1_u8 << from;
     for to in (0..4).filter(|to| *to != from) {

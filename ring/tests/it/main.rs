@@ -1,4 +1,5 @@
-//! Whole clusters of membership cores in virtual time, from one seed each; and models of one shard, explored whole.
+//! Integration tests: seeded simulations of gossip clusters in virtual time, and exhaustive model checks of
+//! one shard.
 
 mod archive_model;
 mod cluster;

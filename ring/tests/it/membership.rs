@@ -1,4 +1,4 @@
-//! What a cluster's members come to know of each other, whatever the network does.
+//! Tests that gossip membership converges under crashes, restarts, partitions and packet loss.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ fn all_learn_each_other_within_seconds() {
         for node in 0..nodes {
             cluster.start(node);
         }
-        // Thirty that start at the same moment may need a third round of announcements, of ten seconds each.
+        // Thirty nodes that start together may need a third round of announcements, of ten seconds each.
         let took = cluster.run_until(30, Cluster::agrees);
         println!("{nodes} nodes: {took:?}");
     }
@@ -178,7 +178,7 @@ fn durable_positions_get_around_and_grow_only() {
     };
     cluster.node(2).set_durable_position(at(9));
     cluster.run_until(30, |cluster| heard(cluster, 9) == (1, 1));
-    // Whoever went back has lost something, which is not what others are to remember.
+    // A lower position means that the node lost data, so its peers must keep the higher one.
     cluster.node(2).set_durable_position(at(5));
     cluster.run_secs(30);
     assert_eq!((heard(&cluster, 5), heard(&cluster, 9)), ((0, 0), (1, 1)));
@@ -274,8 +274,8 @@ fn of_two_young_nodes_of_one_name_the_later_one_stays() {
     assert!(cluster.sent.len() - sent < 5 * 60 * 10, "no storm: {} packets", cluster.sent.len() - sent);
 }
 
-/// A copy of a data directory, a new one under an old name, or one that was away too long: whoever comes while the
-/// node lives changes nothing.
+/// A new process with a live node's id changes nothing, whether it has a copy of the data directory, a new
+/// one, or one that was offline for too long.
 #[test]
 fn a_node_that_lives_keeps_its_name_against_newcomers() {
     for (case, generation) in [(0, member(3).generation), (1, member(4).generation)] {
@@ -290,7 +290,7 @@ fn a_node_that_lives_keeps_its_name_against_newcomers() {
         let other = member(3);
         let lost = MembershipEvent::NameConflict { other, winner: ConflictWinner::Other };
         assert!(cluster.events.contains(&(addr(33), lost)), "{:?}", cluster.events);
-        // It gives up, as it is told.
+        // The new process gives up when it is notified.
         cluster.nodes.remove(&addr(33));
         cluster.run_secs(20);
         for node in 0..4 {
@@ -366,7 +366,7 @@ fn a_secret_is_rotated_node_by_node_and_nobody_is_lost() {
     }
 }
 
-/// Crashes, restarts, partitions and losses as a seed has it; then calm.
+/// Runs seeded random crashes, restarts, partitions and losses, followed by a period without faults.
 #[test]
 fn any_history_ends_in_agreement() {
     for seed in 0..40 {

@@ -1,14 +1,15 @@
-//! Every order of events of one shard's move: one write, one reader, one node lost for good, coordinators with any
-//! record of the past, messages that take any time.
+//! Model check of one shard's move. It explores all orders of events with one write, one reader, one
+//! permanently lost node, coordinators with any past record, and arbitrarily delayed messages.
 //!
-//! The records, fences, quorums and conditions are those of the shipped code, tabulated. A variant leaves a rule out;
-//! each rule is there because a counter-example appears without it.
+//! The model uses tables of the production records, fences, quorums and conditions. Each variant disables one
+//! rule, and shows that a counter-example appears without it.
 
 use saturn_ring::{Access, Epoch, Fence, NodeId, ShardRecord, fence};
 
 use crate::search::{self, NAMES, mask, node, nodes};
 
-/// A move: who fills the slots, which slot moves, to whom, and which nodes may be lost: not those that are a quorum alone.
+/// A move scenario: the slots' nodes, the moving slot, its target, and the nodes that may be lost. A node
+/// that is a quorum by itself is never lost.
 #[derive(Clone, Copy, Debug)]
 struct Move {
     slots: &'static [usize],
@@ -17,7 +18,7 @@ struct Move {
     may_be_lost: u8,
 }
 
-/// To a new node, as moves mostly are.
+/// The common case: a move to a new node.
 const USUAL: Move = Move { slots: &[0, 1, 2], slot: 2, to: 3, may_be_lost: 15 };
 
 /// With a new replication factor, a node fills several slots.
@@ -37,19 +38,19 @@ const BEGUN: usize = 1;
 const ACTIVATED: usize = 2;
 const FINISHED: usize = 3;
 const ABORTED: usize = 4;
-/// Bounds the search, should a change of the rules make it endless.
+/// Bounds the search, in case a change of the rules makes it endless.
 const STATES_MAX: usize = 3_000_000;
 
-/// Which rules hold.
+/// The protocol rules that are enabled.
 #[derive(Clone, Copy, Debug)]
 struct Rules {
-    /// A moving slot needs both nodes; else any two of the four.
+    /// A moving slot needs both nodes. Without this rule, any two of the four suffice.
     pair: bool,
     write_fence: bool,
     read_fence: bool,
     /// The next step waits until enough slots know this one.
     barrier: bool,
-    /// Enough sources, all of them fenced; else any one.
+    /// The target needs enough sources, all of them fenced. Without this rule, any one suffices.
     covered: bool,
     /// Activation is a step of its own.
     three_steps: bool,
@@ -68,7 +69,7 @@ const SHIPPED: Rules = Rules {
 struct State {
     /// The committed record.
     record: u8,
-    /// What each node holds on its disk.
+    /// The record that each node has on its disk.
     known: [u8; 4],
     /// The record under which the write was sent.
     write: u8,
@@ -76,24 +77,24 @@ struct State {
     acks: u8,
     acked: bool,
     holders: u8,
-    /// From whom the new node has fetched.
+    /// The nodes from which the target has fetched.
     sources: u8,
     lost: u8,
-    /// The record under which the read was sent, and who answered that there is nothing.
+    /// The record under which the read was sent, and the nodes that returned no sample.
     read: u8,
     misses: u8,
 }
 
-/// The shipped code's decisions about this move.
+/// The production code's decisions for this move, precomputed.
 struct Table {
-    /// Which node gives the slot away, which one gets it, and which ones may be lost.
+    /// The slot's old owner, its new owner, and the nodes that may be lost.
     from: u8,
     to: u8,
     may_be_lost: u8,
     records: [ShardRecord; 5],
     writers: [u8; 5],
     readers: [u8; 5],
-    /// By record held, node, record of the request.
+    /// Indexed by the node's record, the node, and the request's record.
     write_refused: [[[bool; 5]; 4]; 5],
     read_refused: [[[bool; 5]; 4]; 5],
 }
@@ -113,7 +114,7 @@ impl Table {
                     std::array::from_fn(|asked| {
                         let epoch: Epoch = records[asked].epoch;
                         let verdict = fence(Some(&records[held]), &node(index), epoch, access);
-                        // Who is behind is handed the newer record, and serves.
+                        // A lagging node receives the newer record and then serves the request.
                         !matches!(verdict, Fence::Current | Fence::Behind)
                     })
                 })
@@ -141,7 +142,7 @@ impl Table {
         record.slot_members().filter(complete).count() >= record.quorum()
     }
 
-    /// Whether a read under this record is complete with the answers of these nodes.
+    /// Returns whether responses from these nodes complete a read under this record.
     fn is_answered(&self, record: usize, nodes: u8) -> bool {
         let record = &self.records[record];
         record.readers().filter(|reader| mask(std::iter::once(*reader)) & nodes != 0).count()
@@ -214,7 +215,7 @@ fn successors(table: &Table, rules: Rules, s: &State, next: &mut Vec<(State, Str
     }
 }
 
-/// What one node may do next.
+/// Adds the transitions of one node.
 fn node_steps(table: &Table, rules: Rules, s: &State, index: usize, next: &mut Vec<(State, String)>) {
     let (bit, name) = (1_u8 << index, NAMES[index]);
     if s.lost & bit != 0 {
@@ -266,7 +267,8 @@ fn node_steps(table: &Table, rules: Rules, s: &State, index: usize, next: &mut V
     }
 }
 
-/// The number of states, and the first way to lose a write or to miss it, if there is one.
+/// Returns the number of states, and the first trace that loses a write or misses it in a read, if there is
+/// one.
 fn explore(rules: Rules, of: Move) -> (usize, Option<String>) {
     let table = Table::new(of);
     let first = State {

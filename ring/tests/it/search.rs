@@ -1,4 +1,5 @@
-//! Every order of events of a small model of four nodes, and the story of the first that ends badly.
+//! A breadth-first model checker for small models of four nodes. It returns the shortest trace to a
+//! violation.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -9,20 +10,20 @@ use saturn_ring::NodeId;
 /// The nodes.
 pub(crate) const NAMES: [&str; 4] = ["A", "B", "C", "D"];
 
-/// A state before, and what happened then.
+/// The preceding state and the event that led from it.
 type Before<S> = Option<(S, String)>;
 
-/// By its place.
+/// Returns the node with this index.
 pub(crate) fn node(index: usize) -> NodeId {
     NodeId::new(NAMES[index]).expect("valid")
 }
 
-/// Those whose bits are set.
+/// Returns the nodes whose bits are set.
 pub(crate) fn nodes(mask: u8) -> BTreeSet<NodeId> {
     (0..4).filter(|index| mask & 1 << index != 0).map(node).collect()
 }
 
-/// Their bits.
+/// Returns the bit mask of these nodes.
 pub(crate) fn mask<'a>(members: impl Iterator<Item = &'a NodeId>) -> u8 {
     let bit = |member: &NodeId| {
         1_u8 << NAMES.iter().position(|name| *name == member.as_str()).expect("one of four")
@@ -30,10 +31,12 @@ pub(crate) fn mask<'a>(members: impl Iterator<Item = &'a NodeId>) -> u8 {
     members.map(bit).fold(0, |all, bit| all | bit)
 }
 
-/// The number of states that can be reached, and the shortest way to one that `verdict` names, if there is one.
+/// Returns the number of reachable states, and the shortest trace to a state that `verdict` reports as a
+/// violation, if there is one.
 ///
 /// # Panics
-/// If there are more than `states_max`: the rules make the search endless.
+///
+/// If there are more than `states_max` states, which means that the rules make the search endless.
 pub(crate) fn explore<S: Copy + Eq + Hash>(
     first: impl IntoIterator<Item = S>,
     states_max: usize,
