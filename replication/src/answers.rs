@@ -1,4 +1,4 @@
-//! What is written, and what writes and reads answer.
+//! Public input, result and error types of replicated writes and reads.
 
 use std::sync::Arc;
 
@@ -13,62 +13,62 @@ pub struct ShardWrite {
     pub series: Vec<u32>,
 }
 
-/// Finds the labels of a request's series in the request again. Called only for series that a replica does not
-/// know.
+/// Looks up the labels of a series in the original request. It is called only for series that a replica does
+/// not know.
 pub trait LabelSource: Send + Sync + 'static {
     /// The labels of the series with this index in the request.
     fn labels(&self, series: u32) -> Labels;
 
-    /// Bytes that this holds in memory for as long as a replica may ask for labels.
+    /// Returns the bytes that the source holds in memory while a replica may still request labels.
     fn held_bytes(&self) -> usize {
         0
     }
 }
 
-/// A shard that an answer does not cover, or that a write did not reach.
+/// A shard that a result does not cover, or that a write did not reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingShard {
-    /// Which shard.
+    /// The shard.
     pub shard: ShardId,
-    /// What its replicas said.
+    /// The errors of its replicas.
     pub reason: String,
-    /// Whether some of its replicas answered: their data is in the answer.
+    /// Whether some of its replicas responded, in which case the result includes their data.
     pub is_partly_read: bool,
 }
 
-/// New series that the replicas refused because of a limit, while everything else of the write was stored.
+/// New series that the replicas rejected because of a limit. The rest of the write was stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RefusedNewSeries {
-    /// How many.
+    /// Number of rejected series.
     pub series: usize,
-    /// How many samples they have in the request.
+    /// Number of their samples in the request.
     pub samples: usize,
-    /// One of them.
+    /// The labels of one rejected series.
     pub example: Option<Labels>,
     /// The name of the limit.
     pub limit: String,
-    /// What it says.
+    /// The error message.
     pub reason: String,
 }
 
 impl RefusedNewSeries {
-    /// Stands for the name of a limit if the series are not new, but have samples in a gap of their downsampled data.
+    /// The value of `limit` if the series are not new, but have samples in a gap of their downsampled data.
     pub const DOWNSAMPLED: &str = "downsampled";
 }
 
-/// How much a list may hold.
+/// Size limits for a label, series or metadata listing.
 #[derive(Clone, Copy, Debug)]
 pub struct ListBounds<'a> {
-    /// If there are more items, it has some of them, and at least so many.
+    /// If more items exist, the listing is truncated, to no fewer than this many.
     pub limit: usize,
-    /// What replicas' answers are charged to.
+    /// The budget to which the replicas' responses are charged.
     pub budget: &'a Arc<SampleBudget>,
 }
 
-/// Why a write was not acknowledged.
+/// Error for a write that was not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// Some shards have no quorum: whether their series are stored is unknown. Send the request again.
+    /// Some shards have no quorum, so it is unknown whether their series are stored. The client should retry.
     #[error(
         "{} shards of the request have no quorum; send the request again (shard {}: {})",
         missing.len(),
@@ -76,45 +76,45 @@ pub enum WriteError {
         missing.first().map_or("", |first| first.reason.as_str())
     )]
     NoQuorum {
-        /// Those shards.
+        /// The shards without a quorum.
         missing: Vec<MissingShard>,
     },
 }
 
-/// Why a read has no answer at all. Failed replicas are not a reason: see [`Completeness`].
+/// Error for a read without any result. Failed replicas do not cause it: see [`Completeness`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Select less.
+    /// The selection exceeds a series limit.
     #[error("{reason}")]
     TooManySeries {
         /// The limit and what exceeded it.
         reason: String,
     },
-    /// The budget is used up: select less, or try again later.
+    /// The query's sample or memory budget is exhausted.
     #[error(transparent)]
     OverBudget(#[from] OverBudget),
-    /// This is a defect of the coordinator.
+    /// A bug in the coordinator.
     #[error("the read ended unexpectedly: {0}")]
     Internal(String),
 }
 
-/// An answer and what it covers.
+/// The result of a read, and whether it is complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadAnswer<T> {
-    /// The answer.
+    /// The merged data.
     pub value: T,
-    /// What it covers.
+    /// Whether all shards had a quorum.
     pub completeness: Completeness,
 }
 
-/// Whether an answer covers everything that was acknowledged before the read began.
+/// Whether a result covers everything that was acknowledged before the read began.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Completeness {
-    /// It does.
+    /// Every shard had a quorum.
     Complete,
-    /// These shards had no quorum. Answers of single replicas are included.
+    /// Some shards had no quorum. The result includes the data of their replicas that responded.
     Partial {
-        /// By shard number.
+        /// The shards without a quorum, sorted by number.
         missing: Vec<MissingShard>,
     },
 }

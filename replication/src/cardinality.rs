@@ -1,7 +1,8 @@
-//! Counts series: asks one replica of each shard, preferably this node's, and adds up the counts.
+//! Cardinality queries: requests counts from one replica of each shard, preferably the local one, and adds
+//! them up.
 //!
-//! This needs no quorum: the series in one replica's memory are as good an answer as another's. If a replica does
-//! not answer, the shard's next one is asked.
+//! No quorum is needed, because the series in one replica's memory are as representative as another's. If a
+//! replica does not respond, the shard's next one is tried.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,19 +13,19 @@ use crate::core::Core;
 use crate::reads::progress::preference;
 use crate::{CardinalityReply, CardinalityRequest, Completeness, MissingShard, PeerError, Peers, ReadAnswer};
 
-/// How often the remaining shards are asked again, on other replicas.
+/// Maximum number of rounds. Each retries the remaining shards on other replicas.
 const ROUNDS_MAX: u32 = 3;
 
 /// A shard that was not counted yet.
 struct Uncounted {
     epoch: Epoch,
-    /// Whom to ask, from the end.
+    /// The replicas to try, the next one last.
     candidates: Vec<NodeId>,
-    /// What the last one said.
+    /// The error of the last replica that was tried.
     reason: String,
 }
 
-/// See [`crate::Coordinator::cardinality`].
+/// Implements [`crate::Coordinator::cardinality`].
 pub(crate) async fn count<P: Peers>(
     core: &Core<P>,
     tenant: &TenantId,
@@ -86,7 +87,7 @@ pub(crate) async fn count<P: Peers>(
     ReadAnswer { value: total, completeness }
 }
 
-/// Asks one replica, and returns the shards that it was asked for.
+/// Calls one replica. Returns the requested shards together with the response.
 async fn ask<P: Peers>(
     core: &Core<P>,
     node: NodeId,

@@ -27,7 +27,7 @@ use crate::reads::{changes, compare, merge, read};
 use crate::tenants::{Handles, Tenant};
 use crate::{LabelsQuestion, Missing, Peers, PlacementHandle, cardinality, delete, write};
 
-/// Writes to and reads from the replicas of all shards. Clones share everything.
+/// Writes to and reads from the replicas of all shards. Clones share their state.
 pub struct Coordinator<P> {
     core: Arc<Core<P>>,
 }
@@ -39,7 +39,7 @@ impl<P> Clone for Coordinator<P> {
 }
 
 impl<P: Peers> Coordinator<P> {
-    /// A coordinator on node `me`.
+    /// Creates the coordinator of node `me`.
     pub fn new(
         peers: Arc<P>,
         me: NodeId,
@@ -64,26 +64,28 @@ impl<P: Peers> Coordinator<P> {
         Self { core: Arc::new(core) }
     }
 
-    /// The number of batches that this node sent to another one and that were not stored there. The other node
-    /// misses them until it compares its shards.
+    /// Returns the number of batches that this node sent to `node` and that were not stored there. That node
+    /// lacks them until it repairs its shards.
     pub fn missed_by(&self, node: &NodeId) -> u64 {
         self.core.missed.lock().get(node).copied().unwrap_or(0)
     }
 
-    /// A tenant, and what holds for it now.
+    /// Returns a tenant with its current settings.
     pub fn tenant(&self, id: &TenantId) -> Arc<Tenant> {
         self.core.tenant(id).0
     }
 
-    /// What holds for tenants now.
+    /// Returns the current settings of all tenants.
     pub fn tenants(&self) -> Arc<Tenants> {
         Arc::clone(self.core.tenants.now(&self.core.placement.load()))
     }
 
     /// Stores a request on the replicas of its shards (at most one [`ShardWrite`] per shard). Returns when a
-    /// quorum of each shard's replicas has stored every series of it, or when that has become impossible. The
-    /// remaining replicas get a little more time in the background. New series are refused if too many replicas
-    /// have reached a limit: sending them again will not help soon. Returns those, by limit.
+    /// quorum of each shard's replicas has stored every series, or when that has become impossible. The
+    /// remaining replicas get a little more time in the background.
+    ///
+    /// New series are rejected if too many replicas have reached a limit, so an immediate retry does not
+    /// help. The result lists them by limit.
     pub async fn write(
         &self,
         shards: Vec<ShardWrite>,
@@ -113,13 +115,15 @@ impl<P: Peers> Coordinator<P> {
         Ok(answer)
     }
 
-    /// Chooses a node to aggregate each of a tenant's shards: this node if it has the shard. `None`: a shard has no reader.
+    /// Chooses a node to aggregate each of a tenant's shards, preferring this node. Returns `None` if a shard
+    /// has no reader.
     pub fn readers(&self, tenant: &TenantId) -> Option<Readers> {
         compare::readers(&self.core, tenant)
     }
 
-    /// What other replicas have of the selected series in some shards, for a caller who reads them from this node: with it, they are a
-    /// quorum of each shard. `None`: this node does not have all these shards, or too few others answer.
+    /// Fetches other replicas' digests of the selected series, for a caller that reads these shards locally.
+    /// Together with the local replica they form a quorum of each shard. Returns `None` if this node does not
+    /// have all the shards, or if too few other replicas respond.
     pub async fn others(
         &self,
         selection: &Selection,
@@ -130,8 +134,8 @@ impl<P: Peers> Coordinator<P> {
         compare::others(&self.core, (selection, series_max), shards, freshness).await
     }
 
-    /// Series that are not the same on all replicas: `own` are those of this node, and the others are read. `None`: a replica does
-    /// not answer any more.
+    /// Reads the series that differ between replicas from the other replicas, and merges them with the local
+    /// series `own`. Returns `None` if a replica no longer responds.
     pub async fn settle(
         &self,
         selection: &Selection,
@@ -142,7 +146,8 @@ impl<P: Peers> Coordinator<P> {
         compare::settle(&self.core, (selection, series_max), (own, differing), budget).await
     }
 
-    /// The node where a text of a tenant belongs: the same one for all nodes that see the same ones alive.
+    /// Returns the node to which a tenant's query string is routed. All nodes that see the same live nodes
+    /// choose the same one.
     pub fn home(&self, tenant: &TenantId, text: &str) -> Option<NodeId> {
         let placement = self.core.placement.load();
         let shard = self.core.tenant(tenant).0.read.shard_of(Fingerprint::of(tenant, text));
@@ -150,8 +155,8 @@ impl<P: Peers> Coordinator<P> {
         readers.find(|node| **node == self.core.me || self.core.peers.is_alive(node)).cloned()
     }
 
-    /// Begins a read that others can be compared with. Samples of the tenants before the returned time are the same as in an earlier
-    /// read; `None`: that is not known.
+    /// Takes the read position for a new read. Also returns the timestamp before which the tenants' samples
+    /// are unchanged since the `earlier` position, or `None` if that is unknown.
     pub async fn begin(
         &self,
         tenants: &[TenantId],

@@ -1,4 +1,4 @@
-//! What writes and reads have in common.
+//! The coordinator's settings, and the state that its write and read paths share.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,26 +15,26 @@ use crate::reads::pace::ReadPace;
 use crate::tenants::{Handles, Tenant};
 use crate::{Adoption, Peers, PlacementHandle};
 
-/// Times and bounds.
+/// Timeouts and limits of the coordinator.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// How long a write may wait for its quorum.
     pub write_timeout: Duration,
-    /// How long an answer waits, after the quorum, for replicas that are too busy to serve their own clients:
-    /// clients of faster nodes must not write more than these replicas can follow.
+    /// How long a write waits, after its quorum, for replicas that are too busy to serve their own clients.
+    /// This backpressure keeps the clients of faster nodes from writing more than these replicas can follow.
     pub follow_timeout: Duration,
-    /// How long replicas outside the quorum have after the write was answered.
+    /// How long replicas outside the quorum may take after the write was acknowledged.
     pub background_timeout: Duration,
-    /// Maximum number of bytes in flight to one replica for writes that are already answered.
+    /// Maximum number of bytes in flight to one replica for writes that are already acknowledged.
     pub background_bytes_max: usize,
     /// How long a read may wait for its quorums.
     pub read_timeout: Duration,
-    /// Longest time after which a read asks more replicas. Normally it does so after twice the recent answering
-    /// time of replicas.
+    /// Maximum delay before a read is hedged to more replicas. The normal delay is twice the recent replica
+    /// latency.
     pub hedge_delay: Duration,
     /// How long a replica may take to delete.
     pub delete_timeout: Duration,
-    /// Tenant settings until the cluster has decided its own.
+    /// The tenant settings to use until the cluster has initialised its own.
     pub tenants: Arc<Tenants>,
 }
 
@@ -53,7 +53,7 @@ impl Default for Settings {
     }
 }
 
-/// What writes and reads have in common.
+/// State shared by the write and read paths.
 pub(crate) struct Core<P> {
     pub(crate) peers: Arc<P>,
     pub(crate) me: NodeId,
@@ -75,7 +75,7 @@ impl<P: Peers> Core<P> {
         (self.tenants.of(&placement, id), placement.version)
     }
 
-    /// A node did not store a batch.
+    /// Records that `node` did not store a batch.
     pub(crate) fn count_missed(&self, node: &NodeId) {
         *self.missed.lock().entry(node.clone()).or_default() += 1;
     }
@@ -95,7 +95,7 @@ impl<P: Peers> Core<P> {
         }
     }
 
-    /// Reserves `bytes` in flight to `node` for an answered write, if there is room.
+    /// Reserves `bytes` in flight to `node` for an acknowledged write, if the budget allows it.
     pub(crate) fn background_permit(&self, node: &NodeId, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let room_kib = (self.settings.background_bytes_max / 1024).min(Semaphore::MAX_PERMITS);
         let wanted_kib = u32::try_from(bytes.div_ceil(1024)).ok()?;

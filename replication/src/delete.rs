@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use crate::core::Core;
 use crate::{PeerError, Peers};
 
-/// The nodes that failed, with the reasons.
+/// The nodes that failed, each with its error.
 pub type Missing = Vec<(NodeId, String)>;
 
 /// Makes all nodes of some shards adopt the shards' records.
@@ -54,7 +54,7 @@ pub(crate) async fn clean<P: Peers>(core: &Arc<Core<P>>) -> Missing {
     on_all(core, nodes, |core, node| async move { core.peers.clean_tombstones(&node).await }).await
 }
 
-/// Runs something on all these nodes in parallel, with the time limit of deletions for each.
+/// Runs a call on all these nodes in parallel, each with the deletion timeout.
 async fn on_all<P: Peers, F>(
     core: &Arc<Core<P>>,
     nodes: BTreeSet<NodeId>,

@@ -1,9 +1,9 @@
-//! The placement that this node acts on.
+//! The shared handle to the placement that this node acts on.
 //!
-//! Readers get a consistent snapshot. Changes only move a shard's epoch forward, and are durable before anyone
-//! sees them: a node that acted under an epoch and then forgot it would break the fence. Changes that arrive
-//! while another one is being stored are then stored together, because each write contains the whole placement.
-//! This module does not decide about ownership.
+//! Readers get a consistent snapshot. Changes only move a shard's epoch forward, and are durable before they
+//! become visible: a node that acted under an epoch and then forgot it would break the fence. Changes that
+//! arrive while another one is being stored are then stored together, because each write contains the whole
+//! placement. This module makes no ownership decisions.
 
 use std::any::Any;
 use std::error::Error;
@@ -14,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use saturn_model::ShardId;
 use saturn_ring::{Epoch, Keys, Placement, PlacementError, PlacementMember, ShardRecord, Tenants};
 
-/// Whatever went wrong when storing a placement.
+/// Error from storing a placement.
 pub type PersistError = Box<dyn Error + Send + Sync>;
 
 type Persist = Box<dyn Fn(&Placement) -> Result<Held, PersistError> + Send + Sync>;
@@ -34,13 +34,13 @@ pub struct PlacementHandle {
 /// The members, the tenant settings and the API keys, with their version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberList {
-    /// Slots that every shard shall have.
+    /// Number of slots that each shard should have.
     pub replication_factor: u8,
     /// Grows with every change.
     pub version: u64,
-    /// By id.
+    /// The members, sorted by id.
     pub members: Vec<PlacementMember>,
-    /// What is decided about tenants.
+    /// The tenant settings.
     pub tenants: Arc<Tenants>,
     /// The API keys.
     pub keys: Arc<Keys>,
@@ -49,25 +49,25 @@ pub struct MemberList {
 /// The result of offering a record or placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Adoption {
-    /// It is in force now.
+    /// The newer version is now in force.
     Adopted,
-    /// Nothing in it is newer than what is known.
+    /// Nothing in it is newer than the current placement.
     Known,
 }
 
-/// Why a record or placement was not adopted. The old one stays in force.
+/// Error for a record or placement that was not adopted. The old one stays in force.
 #[derive(Debug, thiserror::Error)]
 pub enum AdoptError {
-    /// It belongs to another cluster.
+    /// The placement belongs to another cluster.
     #[error("the placement belongs to another cluster")]
     ForeignCluster,
-    /// It makes no sense here.
+    /// The placement or record fails validation.
     #[error("the newer placement is invalid")]
     Invalid(#[from] PlacementError),
     /// There is no such shard.
     #[error("there is no shard {0}")]
     NoSuchShard(ShardId),
-    /// It could not be stored.
+    /// The placement could not be stored.
     #[error("cannot store the newer placement")]
     Persist(#[source] PersistError),
 }
@@ -86,7 +86,7 @@ impl PlacementHandle {
         }
     }
 
-    /// The placement now.
+    /// Returns the current placement.
     pub fn load(&self) -> Arc<Placement> {
         Arc::clone(&self.current.read())
     }
@@ -113,7 +113,7 @@ impl PlacementHandle {
         let others = std::mem::take(&mut *self.waiting.lock());
         let others = take_over(&mut placement, &others, None)?;
         if mine == Adoption::Known && others == Adoption::Known {
-            // Somebody else has stored them meanwhile.
+            // Another thread has stored the records in the meantime.
             return Ok(Adoption::Adopted);
         }
         placement.validate()?;
@@ -168,7 +168,7 @@ fn is_newer(
     Ok(newer)
 }
 
-/// Puts into a placement what is newer.
+/// Copies the newer records and the newer member list into `placement`.
 fn take_over(
     placement: &mut Placement,
     records: &[(ShardId, ShardRecord)],
@@ -263,7 +263,7 @@ mod tests {
         let (gate, count) = (Arc::clone(&stored), Arc::clone(&writes));
         let handle = Arc::new(PlacementHandle::new(placement(), move |_| {
             count.fetch_add(1, Ordering::SeqCst);
-            // The first write takes until all others wait.
+            // The first write blocks until all others are waiting.
             while gate.load(Ordering::SeqCst) == 0 {
                 std::thread::yield_now();
             }
@@ -300,7 +300,7 @@ mod tests {
         let adopting = handle.while_at(&[(ShardId(0), Epoch(1))], |_| {
             let (handle, record) = (Arc::clone(&handle), record.clone());
             let adopting = std::thread::spawn(move || handle.adopt(ShardId(0), record));
-            // However long this takes.
+            // The record stays unchanged however long the work takes.
             (0..1000).for_each(|_| std::thread::yield_now());
             assert_eq!(waiting.load().shards[0].epoch, Epoch(1));
             adopting

@@ -1,19 +1,20 @@
-//! Three replicas as one: quorum append and read merge.
+//! Replication: quorum writes and merged reads over the replicas of all shards.
 //!
-//! * [`Peers`]: how the replicas are reached; the node supplies it. Requests and replies are beside it.
-//! * [`PlacementHandle`]: the placement that this node acts on. Epochs only grow, and changes are durable before
-//!   they are visible.
-//! * [`Coordinator`]: [`Coordinator::write`] and the reads. It builds on pure parts: [`QuorumTracker`] (which
-//!   replicas have stored what), [`ReadProgress`] (which replicas to ask next), `merge` (many answers into one),
-//!   and `taking` (the memory held meanwhile). `compare` reads samples once and lets the other replicas confirm them. The first two are public for the simulator in `tests/sim/`, which
-//!   runs them without a network or a clock.
-//! * `delete`: deletions on all replicas; `cardinality`: counts from one replica of each shard.
+//! - [`Peers`]: the transport to the replicas, which the node supplies.
+//! - [`PlacementHandle`]: the placement that this node acts on. Epochs only grow, and changes are durable
+//!   before they are visible.
+//! - [`Coordinator`]: [`Coordinator::write`] and the reads. It builds on [`QuorumTracker`] (counts
+//!   acknowledgements), [`ReadProgress`] (chooses the replicas to read), `merge` (merges their responses) and
+//!   `budget` (accounts for their memory). `compare` reads samples from one replica and lets the others
+//!   confirm them. The first two are public for the simulator in `tests/sim/`, which runs them without a
+//!   network or a clock.
+//! - `delete`: deletions on all replicas. `cardinality`: counts from one replica of each shard.
 //!
-//! Invariants: a write is acknowledged if and only if a quorum of each of its shards' replicas has stored every
-//! series under one epoch; a read names the shards that it does not cover.
+//! Invariants: a write is acknowledged if and only if a quorum of each of its shards' replicas has stored
+//! every series under one epoch; a read reports the shards that it does not cover.
 //!
 //! This crate does not use the storage engine, gRPC, HTTP or configuration. There is no hinted handoff yet: a
-//! replica that missed a write catches up when the write is sent again, or when the node compares its replicas
+//! replica that missed a write catches up when the write is retried, or through repair
 //! (`cluster/src/shards/repair.rs`).
 
 mod answers;

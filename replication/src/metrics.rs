@@ -1,11 +1,12 @@
-//! The crate's own metrics, built from the registry that the node passes in.
+//! Prometheus metrics of the replication layer.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// A counter with one label of a closed set of values. Below each enum are its values, in its order.
+/// A counter with one label that has a closed set of values. Each enum below is followed by its label values,
+/// in the same order.
 type Labelled = Family<[(&'static str, &'static str); 1], Counter>;
 
 /// How a write ended.
@@ -17,7 +18,7 @@ pub(crate) enum WriteOutcome {
 
 const WRITE_OUTCOMES: [&str; 2] = ["acked", "no_quorum"];
 
-/// Why a replica did not store what it was sent.
+/// The reason why a replica did not store a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum AppendErrorKind {
     Unreachable,
@@ -33,10 +34,10 @@ pub(crate) enum AppendErrorKind {
 const APPEND_ERROR_KINDS: [&str; 8] =
     ["unreachable", "timeout", "overloaded", "failed", "stale", "behind", "not_owner", "too_many_series"];
 
-/// Why a request to a replica was abandoned after its write had been answered.
+/// The reason why a request to a replica was abandoned after its write had been acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BackgroundDrop {
-    /// Too many bytes were under way to that replica.
+    /// Too many bytes were in flight to that replica.
     Budget,
     /// The replica took too long.
     Timeout,
@@ -44,7 +45,7 @@ pub(crate) enum BackgroundDrop {
 
 const BACKGROUND_DROPS: [&str; 2] = ["budget", "timeout"];
 
-/// Counters end in `_total` in the exposition; the client library adds that.
+/// The crate's metrics. The client library appends `_total` to the names of counters.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
     writes: Labelled,

@@ -1,4 +1,4 @@
-//! The interface to the replicas: a trait, and the messages that it carries.
+//! The [`Peers`] trait, through which the coordinator calls replicas.
 
 use saturn_model::{Known, Selection, ShardId, TenantId};
 use saturn_ring::{NodeId, Placement};
@@ -20,8 +20,8 @@ pub trait Peers: Send + Sync + 'static {
         request: AppendRequest,
     ) -> impl Future<Output = Result<Vec<BatchReply>, PeerError>> + Send;
 
-    /// Reads series. The sink gets one reply per shard as soon as that shard is complete, and before that learns
-    /// how large the reply has become.
+    /// Reads series. The sink receives one reply per shard as soon as that shard is complete, and size
+    /// updates while the reply grows.
     fn select(
         &self,
         to: &NodeId,
@@ -44,7 +44,8 @@ pub trait Peers: Send + Sync + 'static {
         request: CardinalityRequest,
     ) -> impl Future<Output = Result<CardinalityReply, PeerError>> + Send;
 
-    /// From which time on samples of these tenants have come or gone since an earlier moment of the replica.
+    /// Returns the earliest timestamp at which samples of these tenants were added or removed since an
+    /// earlier position of the replica.
     fn changes(
         &self,
         to: &NodeId,
@@ -52,7 +53,7 @@ pub trait Peers: Send + Sync + 'static {
         since: Option<Position>,
     ) -> impl Future<Output = Result<Changes, PeerError>> + Send;
 
-    /// Gives back the space of deleted samples.
+    /// Frees the space of deleted samples.
     fn clean_tombstones(&self, to: &NodeId) -> impl Future<Output = Result<(), PeerError>> + Send;
 
     /// Sends this node's placement to one that has an older one. It is durable there before this returns.
@@ -62,10 +63,10 @@ pub trait Peers: Send + Sync + 'static {
         placement: &Placement,
     ) -> impl Future<Output = Result<(), PeerError>> + Send;
 
-    /// What this node's replica knows of the selected times without reading them.
+    /// Returns the local replica's hashes for the selected time range, without reading samples.
     fn known(&self, shard: ShardId, selection: &Selection) -> Known;
 
-    /// Whether the node seems to be alive. This only influences the order in which nodes are asked.
+    /// Returns whether the node seems to be alive. This only influences the order in which nodes are called.
     fn is_alive(&self, node: &NodeId) -> bool;
 
     /// Whether the node is too busy to serve its own clients in time.

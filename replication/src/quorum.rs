@@ -1,17 +1,17 @@
-//! Counts acknowledgements: decides whether every shard of a write has its quorum, or whether one cannot reach it
-//! any more.
+//! The write quorum tracker: counts acknowledgements until every shard of a write has its quorum, or one can
+//! no longer reach it.
 //!
-//! Pure: the coordinator's core for writes. `write` and the simulator (`tests/sim/`) both run it. A shard's
-//! quorum is the quorum of each of its series: all series of a batch go to the same replicas, and a replica
-//! counts only if it has stored all of them. A slot that is moving counts only if both nodes have stored the
-//! batch. Answers count within one epoch: if a shard is restarted under a newer record, earlier answers are
+//! The tracker is pure, so that `write` and the simulator (`tests/sim/`) share it. A shard's quorum is the
+//! quorum of each of its series: all series of a batch go to the same replicas, and a replica counts only if
+//! it has stored all of them. A slot that is moving counts only if both nodes have stored the batch.
+//! Responses count within one epoch: if a shard is restarted under a newer record, earlier responses are
 //! dropped.
 
 use saturn_ring::{Epoch, NodeId, ShardRecord};
 
 use crate::RefusedNewSeries;
 
-/// One write's shards, by their index in the request.
+/// Tracks the acknowledgements for the shards of one write, by their index in the request.
 #[derive(Debug)]
 pub struct QuorumTracker {
     shards: Vec<ShardProgress>,
@@ -29,15 +29,15 @@ struct ShardProgress {
 enum NodeState {
     Waiting,
     Stored,
-    /// The replica will not store some new series of the batch, however often it is asked. All others are stored.
+    /// The replica has permanently rejected some new series of the batch, and stored all others.
     Refused(RefusedNewSeries),
     Failed(String),
 }
 
-/// How a write stands.
+/// The quorum state of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuorumState {
-    /// Answers are awaited.
+    /// More responses are needed.
     Pending,
     /// Every shard has its quorum.
     Acked,
@@ -76,33 +76,33 @@ impl ShardProgress {
 }
 
 impl QuorumTracker {
-    /// Nothing has been answered yet.
+    /// Creates a tracker for shards with these records.
     pub fn new<'a>(records: impl IntoIterator<Item = &'a ShardRecord>) -> Self {
         Self { shards: records.into_iter().map(ShardProgress::new).collect() }
     }
 
-    /// The epoch that answers for this shard must have.
+    /// Returns the epoch that responses for this shard must have.
     pub fn epoch(&self, index: usize) -> Epoch {
         self.shards[index].epoch
     }
 
-    /// `node` has stored everything of the shard.
+    /// Records that `node` has stored the shard's whole batch.
     pub fn stored(&mut self, index: usize, node: &NodeId) {
         self.set(index, node, NodeState::Stored);
     }
 
-    /// `node` has stored everything of the shard, except for new series that a limit refuses.
+    /// Records that `node` has stored the shard's batch, except for new series that exceed a limit.
     pub fn refused(&mut self, index: usize, node: &NodeId, series: RefusedNewSeries) {
         self.set(index, node, NodeState::Refused(series));
     }
 
-    /// Whether such a node has still to answer.
+    /// Returns whether a node that matches `predicate` has not responded yet.
     pub fn waits_for(&self, such: impl Fn(&NodeId) -> bool) -> bool {
         let mut nodes = self.shards.iter().flat_map(|shard| &shard.nodes);
         nodes.any(|(node, _, state)| *state == NodeState::Waiting && such(node))
     }
 
-    /// The series without a quorum because replicas refused them, by limit.
+    /// Returns the series that have no quorum because replicas rejected them, by limit.
     pub fn refused_series(&self) -> Vec<RefusedNewSeries> {
         let mut all: Vec<RefusedNewSeries> = Vec::new();
         for shard in &self.shards {
@@ -128,7 +128,7 @@ impl QuorumTracker {
         all
     }
 
-    /// `node` will not store the shard's batch, or its answer is lost.
+    /// Records that `node` will not store the shard's batch, or that its response is lost.
     pub fn failed(&mut self, index: usize, node: &NodeId, reason: String) {
         self.set(index, node, NodeState::Failed(reason));
     }
@@ -145,7 +145,7 @@ impl QuorumTracker {
         }
     }
 
-    /// How the whole write stands.
+    /// Returns the state of the whole write.
     pub fn standing(&self) -> QuorumState {
         let mut all = QuorumState::Acked;
         for shard in &self.shards {
@@ -158,7 +158,8 @@ impl QuorumTracker {
         all
     }
 
-    /// The shards without a quorum, by index, each with the replies of its replicas.
+    /// Returns the shards without a quorum, by index, each with the errors of its replicas. `no_response`
+    /// describes replicas that have not responded.
     pub fn missing(&self, silence: &str) -> Vec<(usize, String)> {
         let unacked =
             self.shards.iter().enumerate().filter(|(_, shard)| shard.standing() != QuorumState::Acked);

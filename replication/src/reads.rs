@@ -1,4 +1,4 @@
-//! From many answers to one.
+//! The read path: queries a quorum of replicas, compares their data, and merges it into one result.
 
 pub(crate) mod changes;
 pub(crate) mod compare;

@@ -1,4 +1,4 @@
-//! What a coordinator asks of a replica, and what that answers.
+//! Request and response types between a coordinator and a replica.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
@@ -26,7 +26,7 @@ pub struct AppendRequest {
     pub batches: Vec<FencedBatch>,
 }
 
-/// What became of one batch.
+/// A replica's reply for one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchReply {
     /// Every series of the batch is durable, except those at these indexes (ascending): the replica does not know
@@ -41,37 +41,37 @@ pub enum BatchReply {
     Behind,
     /// The record, which both sides agree on, names other nodes; nothing was stored.
     NotOwner,
-    /// Every series of the batch is durable, except those at these indexes: they are new, and a limit refuses them.
+    /// Every series of the batch is durable, except those at these indexes: they are new, and exceed a limit.
     TooManySeries {
         /// Indexes into the batch's series.
         series: Vec<u32>,
         /// The name of the limit.
         limit: String,
-        /// What it says.
+        /// The error message.
         reason: String,
     },
-    /// Anything else. What was stored is unknown.
+    /// Any other error. It is unknown what was stored.
     Failed(String),
 }
 
 /// A selection over some shards, for one replica.
 #[derive(Clone, Debug)]
 pub struct SelectRequest {
-    /// Which series, and when.
+    /// The matchers and the time range.
     pub selection: Selection,
     /// Each shard with the epoch of its record, as the sender knows it.
     pub shards: Vec<(ShardId, Epoch)>,
-    /// The version of the member list that the sender used to choose the shards. If the replica knows a later
-    /// version in which the tenant's series go to more shards, it refuses, because the answer might be
-    /// incomplete.
+    /// The version of the member list that the coordinator used to choose the shards. If the replica knows a
+    /// later version in which the tenant's series go to more shards, it rejects the request, because the
+    /// result might be incomplete.
     pub members: u64,
-    /// Most series that one shard may answer with.
+    /// Maximum number of series in the response for one shard.
     pub series_max: usize,
-    /// Of those that match, only these series; `None`: all.
+    /// Restricts the response to these series. With `None`, all matching series are returned.
     pub only: Option<Arc<HashSet<Fingerprint>>>,
 }
 
-/// What is asked about labels.
+/// The kind of data that a [`LabelsRequest`] reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LabelsQuestion {
     /// The names of all labels.
@@ -80,45 +80,46 @@ pub enum LabelsQuestion {
     ValuesOf(String),
     /// The label sets.
     Series,
-    /// Their exemplars in the selection's range; not limited, as replicas keep few.
+    /// The exemplars in the selection's time range. They are not limited, because replicas keep few.
     Exemplars,
     /// Metadata of the tenant's metrics, whatever is selected. The limit counts metrics.
     Metadata,
-    /// What they said about one metric.
+    /// Metadata of one metric.
     MetadataOf(String),
-    /// Digests of their samples, to be compared with those of the asking node. That knows this of each shard. The limit counts
-    /// series.
+    /// Digests of the series' samples, to compare with those of the coordinator. The map holds the
+    /// coordinator's hashes for each shard. The limit counts series.
     Digests(BTreeMap<ShardId, Known>),
-    /// From which time on samples of any series may differ from those of the asking node, which knows this of each shard. Nothing is
-    /// read: the answer is one of digests without series.
+    /// The timestamp from which samples of any series may differ from the coordinator's, whose hashes for
+    /// each shard are in the map. No samples are read: the response is [`LabelItems::Digests`] without
+    /// series.
     Same(BTreeMap<ShardId, Known>),
 }
 
-/// A question about the labels of the selected series, for one replica.
+/// A request for label data of the selected series, for one replica.
 #[derive(Clone, Debug)]
 pub struct LabelsRequest {
-    /// Which series.
+    /// The matchers and the time range.
     pub selection: Selection,
-    /// What about them.
+    /// The data to return.
     pub question: LabelsQuestion,
     /// Each shard with the epoch of its record, as the sender knows it.
     pub shards: Vec<(ShardId, Epoch)>,
-    /// See [`SelectRequest::members`].
+    /// See [`SelectRequest::members_version`].
     pub members: u64,
-    /// Most items that one shard may answer with.
+    /// Maximum number of items in the response for one shard.
     pub limit: usize,
 }
 
-/// The answer to a [`LabelsQuestion`].
+/// The response to a [`LabelsQuery`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LabelsAnswer {
     /// At most as many items as allowed, in any order.
     pub items: LabelItems,
-    /// Whether there are more.
+    /// Whether more items exist.
     pub truncated: bool,
 }
 
-/// What was asked for.
+/// The items of a [`LabelsResponse`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LabelItems {
     /// Names or values.
@@ -129,9 +130,10 @@ pub enum LabelItems {
     Exemplars(Vec<SeriesExemplars>),
     /// Metadata.
     Metadata(Vec<MetricMetadata>),
-    /// For each series the digest of its samples from a time on. Earlier ones are the same on both nodes.
+    /// For each series, the digest of its samples from a timestamp on. Earlier samples are the same on both
+    /// nodes.
     Digests {
-        /// This time, in milliseconds.
+        /// The timestamp, in milliseconds.
         from_ms: i64,
         /// The series that have such samples.
         series: Vec<(Fingerprint, u64)>,
@@ -139,7 +141,7 @@ pub enum LabelItems {
 }
 
 impl LabelsAnswer {
-    /// What it takes of a query's budget.
+    /// Returns the response's size, as charged to a query's budget.
     pub fn footprint(&self) -> Footprint {
         fn sum<T>(items: &[T], text_bytes: impl Fn(&T) -> usize) -> usize {
             items.iter().map(|item| size_of::<T>() + text_bytes(item)).sum()
@@ -163,42 +165,42 @@ impl LabelsAnswer {
 /// A request to count the series of some shards that are in memory.
 #[derive(Clone, Debug)]
 pub struct CardinalityRequest {
-    /// Whose series.
+    /// The tenant.
     pub tenant: TenantId,
     /// Each shard with the epoch of its record, as the sender knows it.
     pub shards: Vec<(ShardId, Epoch)>,
-    /// Which of them, and what about them.
+    /// The series to count.
     pub counted: CountedSeries,
-    /// How long the lists of the answer may be.
+    /// Maximum length of each list in the response.
     pub top: usize,
 }
 
-/// What one replica counted.
+/// One replica's response to a [`CardinalityRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CardinalityReply {
-    /// Over all shards but those that were refused.
+    /// The counts over all shards that were not rejected.
     pub counted: Cardinality,
-    /// Shards that are not in it, and why.
+    /// The shards that were not counted, each with the reason.
     pub refused: Vec<(ShardId, String)>,
 }
 
-/// What a replica says about one shard.
+/// A replica's reply for one shard.
 #[derive(Clone, Debug)]
 pub struct ShardReply<T> {
-    /// Which shard.
+    /// The shard.
     pub shard: ShardId,
-    /// Its answer, or why there is none.
+    /// The response, or the reason for the rejection.
     pub result: Result<T, ShardRefusal>,
 }
 
-/// What a replica says about some of the shards that it was asked for. Small answers come together: to pass on one costs more than most
-/// of them.
+/// A replica's replies for some of the requested shards. Small replies are batched, because forwarding one
+/// costs more than producing it.
 pub type Replies<T> = Vec<ShardReply<T>>;
 
-/// So many bytes of answers come together at most, or one answer.
+/// Maximum size of a batch of replies, unless it holds a single reply.
 const TOGETHER_BYTES_MAX: usize = 256 << 10;
 
-/// Collects answers that are small.
+/// Groups small replies into batches.
 #[derive(Debug)]
 pub struct Batch<T> {
     replies: Replies<T>,
@@ -212,7 +214,7 @@ impl<T> Default for Batch<T> {
 }
 
 impl<T> Batch<T> {
-    /// Adds an answer of so many bytes. Returns those before it, if they are to go now.
+    /// Adds a reply of size `bytes`. Returns the previous batch if the reply does not fit into it.
     pub fn add(&mut self, reply: ShardReply<T>, bytes: usize) -> Option<Replies<T>> {
         let is_full = !self.replies.is_empty() && self.bytes + bytes > TOGETHER_BYTES_MAX;
         let full = is_full.then(|| std::mem::take(self).replies);
@@ -221,13 +223,13 @@ impl<T> Batch<T> {
         full
     }
 
-    /// Those that are left; nothing if there are none.
+    /// Returns the last batch, unless it is empty.
     pub fn finish(self) -> Option<Replies<T>> {
         (!self.replies.is_empty()).then_some(self.replies)
     }
 }
 
-/// Why a replica does not answer for a shard.
+/// The reason why a replica rejects a read of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShardRefusal {
     /// The replica holds this newer record of the shard.
@@ -236,29 +238,29 @@ pub enum ShardRefusal {
     Behind,
     /// The record, which both sides agree on, names other nodes.
     NotOwner,
-    /// The selection matches more series than the request allows, or more samples than one shard answers with.
-    /// The text names the limit.
+    /// The selection matches more series than the request allows, or more samples than one shard may return.
+    /// The message names the limit.
     TooManySeries(String),
-    /// Anything else.
+    /// Any other error.
     Failed(String),
 }
 
-/// Why a replica did not answer at all.
+/// Error for a call to a replica that failed as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// No connection. Others may be reachable.
+    /// The replica cannot be connected to.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// No answer in time.
+    /// The replica did not respond in time.
     #[error("timed out")]
     Timeout,
-    /// The replica has too much to do. Try later.
+    /// The replica is overloaded. The call can be retried later.
     #[error("overloaded: {0}")]
     Overloaded(String),
-    /// The replica refused the call, or its answer is invalid.
+    /// The replica rejected the call, or its response is invalid.
     #[error("{0}")]
     Failed(String),
-    /// Reading the answer was stopped, because the query would hold too much.
+    /// Reading the response was stopped, because the query would exceed its budget.
     #[error("stopped reading the answer: {0}")]
     OverBudget(OverBudget),
 }
@@ -285,23 +287,23 @@ impl fmt::Display for ShardRefusal {
     }
 }
 
-/// A moment of a replica.
+/// A point in a replica's history of changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Names the process: another one does not know what changed before it.
+    /// Identifies the process. A process does not know the changes from before its start.
     pub process: u64,
-    /// Since the process opened its storage.
+    /// Microseconds since the process opened its storage.
     pub at_us: u64,
     /// Grows with each deletion, each move of a shard, and each time that a tenant gets more shards.
     pub epochs: u64,
 }
 
-/// What has changed on a replica.
+/// The changes on a replica since an earlier position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Changes {
-    /// Whatever comes later is not in this.
+    /// The replica's current position. Later changes are not included.
     pub now: Position,
-    /// No sample before this time has come or gone.
+    /// No sample before this timestamp was added or removed.
     pub from: TimestampMs,
 }
 

@@ -1,4 +1,5 @@
-//! Handles of tenants: a handle carries the tenant's settings, so its holder need not look them up again.
+//! Cache of tenant handles. A handle carries the tenant's resolved settings, so its holder need not look them
+//! up again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,35 +8,35 @@ use parking_lot::Mutex;
 use saturn_model::{Limits, TenantId};
 use saturn_ring::{DELAY_WRITES, Placement, SUSPENDED, Subset, Tenants};
 
-/// Tenants whose handles are kept.
+/// Maximum number of cached handles.
 const KEPT_MAX: usize = 10_000;
 
 /// A tenant, and its settings when the handle was created.
 #[derive(Debug)]
 pub struct Tenant {
-    /// Who.
+    /// The tenant's id.
     pub id: TenantId,
-    /// The bounds on what it may send and ask.
+    /// The tenant's write and query limits.
     pub limits: Limits,
-    /// Whether its requests are refused.
+    /// Whether its requests are rejected.
     pub is_suspended: bool,
-    /// Whether senders over their rate should send again, instead of being refused.
+    /// Whether clients over their rate limit are told to retry, instead of being rejected.
     pub delays_writes: bool,
     /// The shards that its series go to.
     pub written: Subset,
-    /// The shards that may have series of the tenant: reads ask all of them.
+    /// The shards that may have series of the tenant. Reads cover all of them.
     pub read: Subset,
 }
 
-/// Gives out handles.
+/// Creates and caches [`Tenant`] handles.
 #[derive(Debug)]
 pub(crate) struct Handles {
-    /// What holds until the cluster has decided that.
+    /// The settings to use until the cluster has initialised its own.
     own: Arc<Tenants>,
     kept: Mutex<Kept>,
 }
 
-/// Handles, and what they were made of.
+/// Cached handles, and the settings from which they were built.
 #[derive(Debug, Default)]
 struct Kept {
     of: Arc<Tenants>,
@@ -47,7 +48,7 @@ impl Handles {
         Self { own, kept: Mutex::default() }
     }
 
-    /// What holds for tenants.
+    /// Returns the tenant settings that are in effect.
     pub(crate) fn now<'a>(&'a self, placement: &'a Placement) -> &'a Arc<Tenants> {
         if placement.tenants.is_decided() { &placement.tenants } else { &self.own }
     }

@@ -1,15 +1,15 @@
-//! The write path: sends every batch to all replicas of its shard, and is done when a quorum has stored it.
+//! The write path: sends every batch to all replicas of its shard, and completes when a quorum has stored it.
 //!
-//! One task per replica sends all batches for it in one request, repeats those that need labels or that met an
-//! older record, and reports what became of them. The request's own task counts the reports ([`QuorumTracker`]). If a
-//! shard's record turns out to be out of date, the shard is restarted under the newer one: acknowledgements under
-//! different epochs are never added up.
+//! One task per replica sends all its batches in one request, resends those that need labels or that met an
+//! older record, and reports their outcomes. The request's own task counts the reports ([`QuorumTracker`]).
+//! If a shard's record turns out to be outdated, the shard is restarted under the newer one: acknowledgements
+//! under different epochs are never added up.
 //!
-//! If a replica reports that its own clients wait too long, the write briefly waits for it as well, so that the
-//! clients of faster nodes do not write more than it can follow.
+//! If a replica reports that its own clients wait too long, the write briefly waits for it as well, so that
+//! the clients of faster nodes do not write more than it can follow.
 //!
-//! When the request has been answered, or its caller is gone, the remaining tasks have
-//! [`crate::Settings::background_timeout`] left, within a budget of bytes per replica.
+//! When the request has completed, or its caller is gone, the remaining tasks have
+//! [`crate::CoordinatorSettings::background_timeout`] left, within a budget of bytes per replica.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,13 +32,14 @@ use crate::{
 /// Reports that may wait for the request's own task.
 const REPORTS_QUEUED_MAX: usize = 64;
 
-/// What a replica did with batches. One report has many: a request has a batch for each shard, and each report wakes its task.
+/// The outcomes of several batches on one replica. They are reported together, because a request has a batch
+/// for each shard and each report wakes its task.
 struct Report {
     node: NodeId,
     batches: Vec<Done>,
 }
 
-/// What a replica did with one shard's batch.
+/// The outcome of one shard's batch on one replica.
 struct Done {
     /// Index of the shard in the request.
     index: usize,
@@ -48,7 +49,7 @@ struct Done {
 
 enum Outcome {
     Stored,
-    /// All but new series.
+    /// Stored, except for new series that exceed a limit.
     Refused(RefusedNewSeries),
     Stale(ShardRecord),
     Failed(String),
@@ -72,13 +73,13 @@ impl Item {
     }
 }
 
-/// What every task of a request shares.
+/// State shared by all tasks of one write.
 struct Shared<P> {
     core: Arc<Core<P>>,
     shards: Arc<[ShardWrite]>,
     labels: Arc<dyn LabelSource>,
     reports: mpsc::Sender<Report>,
-    /// Closes when the request has been answered or abandoned.
+    /// Closes when the write has completed or was abandoned.
     answered: watch::Receiver<()>,
 }
 
@@ -94,7 +95,7 @@ impl<P> Clone for Shared<P> {
     }
 }
 
-/// See [`crate::Coordinator::write`].
+/// Implements [`crate::Coordinator::write`].
 pub(crate) async fn write<P: Peers>(
     core: &Arc<Core<P>>,
     shards: Vec<ShardWrite>,
@@ -126,7 +127,7 @@ async fn write_shards<P: Peers>(
     }
     let mut tracker = QuorumTracker::new(records.iter().copied());
     let (reports, mut reported) = mpsc::channel(REPORTS_QUEUED_MAX);
-    // Dropped when this future ends in any way, which tells the tasks that the request is answered.
+    // The sender is dropped however this future ends, which signals completion to the tasks.
     let (_unanswered, answered) = watch::channel(());
     let shared = Shared { core: Arc::clone(core), shards, labels, reports, answered };
     shared.send(records.into_iter().enumerate());
@@ -153,7 +154,7 @@ async fn write_shards<P: Peers>(
         };
         for Done { index, epoch, outcome } in batches {
             if epoch != tracker.epoch(index) {
-                continue; // About an attempt under an older record.
+                continue; // The report is for an attempt under an older record.
             }
             match outcome {
                 Outcome::Stored => tracker.stored(index, &node),
@@ -210,7 +211,7 @@ impl<P: Peers> Shared<P> {
         }
     }
 
-    /// Returns when the replica's time after the answer is over.
+    /// Returns when the replica's background time or byte budget is exhausted, after the write has completed.
     async fn limit_background(&self, node: &NodeId, bytes: usize) {
         // Nothing is ever sent: this waits for the channel to close.
         while self.answered.clone().changed().await.is_ok() {}
@@ -223,8 +224,8 @@ impl<P: Peers> Shared<P> {
         self.core.metrics.background_drop(BackgroundDrop::Timeout);
     }
 
-    /// Sends batches to one replica until it has stored or refused each of them. This ends, because a batch is
-    /// repeated at most once with labels and once after the replica got the placement.
+    /// Sends batches to one replica until it has stored or rejected each of them. The loop ends, because a
+    /// batch is resent at most once with labels and once after the replica got the placement.
     async fn deliver(&self, node: &NodeId, mut items: Vec<Item>) {
         while !items.is_empty() {
             let fence = |item: &Item| FencedBatch { epoch: item.epoch, batch: Arc::clone(&item.batch) };
@@ -268,7 +269,7 @@ impl<P: Peers> Shared<P> {
         }
     }
 
-    /// What a final reply means.
+    /// Converts a final reply into an outcome, and adopts a newer record if the reply has one.
     async fn judge(&self, item: &Item, reply: BatchReply) -> Outcome {
         let (kind, outcome) = match reply {
             BatchReply::Stored { unknown } if unknown.is_empty() => return Outcome::Stored,
@@ -344,12 +345,12 @@ impl<P: Peers> Shared<P> {
         }
         let failed = batches.iter().filter(|done| matches!(done.outcome, Outcome::Failed(_)));
         failed.for_each(|_| self.core.count_missed(node));
-        // The receiver is gone once the request is answered.
+        // The receiver is dropped once the write has completed.
         let _ = self.reports.send(Report { node: node.clone(), batches }).await;
     }
 }
 
-/// About how much memory a batch takes.
+/// Estimates the memory that a batch takes.
 fn batch_bytes(batch: &ShardBatch) -> usize {
     let samples = batch.sample_count() * 16 + batch.histograms.size_bytes();
     samples + batch.notes_bytes() + batch.series_count() * 20

@@ -1,8 +1,10 @@
-//! Whether an earlier answer still holds.
+//! Read positions, which let the results cache check whether a cached result is still valid.
 //!
-//! Each replica knows from which time on samples have come or gone since a moment of its own. A read begins by asking all
-//! replicas where they are, and notes which of them it reads. Later these are asked what has changed since. Whatever has not is what the
-//! same quorum would answer now. That holds only while the tenants have the same shards: a new shard may be on nodes that were not read.
+//! Each replica knows the earliest timestamp at which samples were added or removed since one of its own
+//! positions. A read begins by fetching the positions of all replicas, and records which of them it reads. A
+//! later read requests the changes since then from those replicas. For the unchanged time range, the same
+//! quorum would return the same data. This holds only while the tenants have the same shards, because a new
+//! shard may be on nodes that were not read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use saturn_ring::{NodeId, Subset};
 use crate::core::Core;
 use crate::{Peers, Position};
 
-/// Where the replicas were when a read began, and which of them were read.
+/// The positions of the replicas when a read began, and the replicas that it read.
 #[derive(Debug, Default)]
 pub struct Moment {
     /// The shards that queries of each tenant read.
@@ -25,23 +27,23 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// These have answered for any shard.
+    /// Records nodes that have responded for any shard.
     pub fn note(&self, read: impl IntoIterator<Item = NodeId>) {
         self.read.lock().extend(read);
     }
 
-    /// Who has answered.
+    /// Returns the nodes that have responded.
     pub fn read(&self) -> BTreeSet<NodeId> {
         self.read.lock().clone()
     }
 
-    /// Whether later reads can tell what has changed since this one.
+    /// Returns whether later reads can determine the changes since this one.
     pub fn is_known(&self) -> bool {
         self.read.lock().iter().all(|node| self.positions.contains_key(node))
     }
 }
 
-/// See [`crate::Coordinator::begin`].
+/// Implements [`crate::Coordinator::begin_read`].
 pub(crate) async fn begin<P: Peers>(
     core: &Arc<Core<P>>,
     tenants: &[TenantId],
@@ -53,7 +55,7 @@ pub(crate) async fn begin<P: Peers>(
     let records = shards.iter().flat_map(Subset::ids).filter_map(|shard| placement.record(shard));
     let mut nodes: BTreeSet<&NodeId> = records.flat_map(|record| record.readers()).collect();
     nodes.retain(|node| **node == core.me || core.peers.is_alive(node));
-    // Whoever is slower than this would hold up the read.
+    // A slower replica would delay the read.
     let patience = core.pace.hedge_after(core.settings.hedge_delay);
     let asked = nodes.into_iter().map(async |node| {
         let since = earlier.and_then(|earlier| earlier.positions.get(node)).copied();
@@ -65,7 +67,7 @@ pub(crate) async fn begin<P: Peers>(
     let read = earlier.map(|earlier| earlier.read.lock().clone()).unwrap_or_default();
     let unchanged = read.iter().map(|node| answers.get(node).map(|changes| changes.from)).min().flatten();
     let positions = answers.into_iter().map(|(node, changes)| (node, changes.now)).collect();
-    // What is taken from the earlier answer comes from whom that one read.
+    // The reused part of the earlier result comes from the nodes that the earlier read used.
     let read = Mutex::new(if unchanged.is_some() { read } else { BTreeSet::new() });
     (Moment { shards, positions, read }, unchanged)
 }

@@ -1,7 +1,9 @@
-//! Reads the series of a shard from one replica, and compares them with what the others of its quorum have, by digests.
+//! Digest reads: reads a shard's series from one replica, and compares them with digests from the rest of its
+//! quorum.
 //!
-//! Replicas mostly have the same samples. So only series that differ are read from the others, too: those to which somebody
-//! writes at this moment, and those of which a replica missed a write. The answer is the same as if all were read.
+//! Replicas mostly have the same samples, so only the series that differ are also read from the other
+//! replicas. These are series with a write in flight, and series of which a replica missed a write. The
+//! result is the same as if all replicas were read in full.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -27,16 +29,16 @@ use crate::{
     ReadError, Replies, SelectRequest, ShardRefusal, ShardReply,
 };
 
-/// How much a read must know of the last moment.
+/// The freshness requirements of a read.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Freshness<'a> {
-    /// Of [`crate::Coordinator::begin`], if this read belongs to one.
+    /// The position from [`crate::Coordinator::begin_read`], if the read belongs to one.
     pub moment: Option<&'a Moment>,
-    /// It may lack what came within this time.
+    /// The read may miss samples that arrived within this time.
     pub age_max: Duration,
 }
 
-/// What a replica has of a shard.
+/// One replica's response for a shard.
 struct ShardCopy {
     shard: ShardId,
     epoch: Epoch,
@@ -46,30 +48,31 @@ struct ShardCopy {
 enum Part {
     Series(NodeId, Vec<SeriesColumns>),
     Digests(NodeId, Digests),
-    /// The caller reads it from this node.
+    /// The caller reads the shard from the local replica.
     Own,
 }
 
 /// The digests of a replica's series.
 #[derive(Debug)]
 struct Digests {
-    /// Of their samples from this time on. Earlier ones are the same as on this node, by the hashes of their windows.
+    /// The digests cover the samples from this timestamp on. Window hashes have shown that earlier samples
+    /// match the local ones.
     from_ms: i64,
     series: HashMap<Fingerprint, u64>,
 }
 
-/// What other replicas have of a shard that somebody reads, and what of it is not the same.
+/// Other replicas' digests for a shard that is being read, and the series found to differ so far.
 #[derive(Debug)]
 pub struct Others {
-    /// Which shard.
+    /// The shard.
     pub shard: ShardId,
-    /// Of its record, as the others confirmed it.
+    /// The epoch of the shard's record, as the other replicas confirmed it.
     pub epoch: Epoch,
     replicas: Vec<(NodeId, Digests)>,
     differing: Vec<(NodeId, Fingerprint)>,
 }
 
-/// Series to be read from other replicas.
+/// The series that must be read from other replicas, by node.
 #[derive(Debug, Default)]
 pub struct Differing(HashMap<NodeId, (BTreeMap<ShardId, Epoch>, HashSet<Fingerprint>)>);
 
@@ -78,11 +81,12 @@ impl Others {
         Self { shard, epoch, replicas: Vec::new(), differing: Vec::new() }
     }
 
-    /// Whether no other replica has other samples of a series. To be asked for each series that is read.
+    /// Returns whether no other replica has different samples for a series. Call it for each series that is
+    /// read.
     pub fn agree(&mut self, series: &SeriesColumns, fingerprint: Fingerprint) -> bool {
         let differing = self.differing.len();
         for (node, Digests { from_ms, series: digests }) in &mut self.replicas {
-            // What another replica lacks is no reason to ask it.
+            // A replica that lacks the series has nothing to contribute.
             if let Some(other) = digests.remove(&fingerprint)
                 && other != series.digest(*from_ms)
             {
@@ -92,14 +96,15 @@ impl Others {
         self.differing.len() == differing
     }
 
-    /// The series that only other replicas have, once [`Self::agree`] has seen all series of the shard.
+    /// Returns the series that only other replicas have, once [`Self::check_series`] has seen all series of
+    /// the shard.
     pub fn unseen(&self) -> BTreeSet<Fingerprint> {
         self.replicas.iter().flat_map(|(_, digests)| digests.series.keys().copied()).collect()
     }
 }
 
 impl Differing {
-    /// Adds the series of a shard that differ, now that all were read: also those that only others have.
+    /// Adds the differing series of a fully read shard, including those that only other replicas have.
     pub fn add(&mut self, others: Others) {
         let Others { shard, epoch, replicas, differing } = others;
         let unseen = replicas.into_iter().flat_map(|(node, digests)| {
@@ -112,7 +117,7 @@ impl Differing {
         }
     }
 
-    /// Adds those of other shards.
+    /// Adds the differing series of other shards.
     pub fn join(&mut self, other: Self) {
         for (node, (shards, only)) in other.0 {
             let own = self.0.entry(node).or_default();
@@ -121,7 +126,7 @@ impl Differing {
         }
     }
 
-    /// Whether all replicas have the same.
+    /// Returns whether all replicas match.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -131,7 +136,7 @@ impl Differing {
     }
 }
 
-/// See [`crate::Coordinator::select`].
+/// Implements [`crate::Coordinator::select`].
 pub(crate) async fn select<P: Peers>(
     core: &Arc<Core<P>>,
     (selection, series_max): (&Selection, usize),
@@ -142,11 +147,12 @@ pub(crate) async fn select<P: Peers>(
     if !differ_in_part(&answer.value) {
         return Ok(answer);
     }
-    // One replica has kept samples of a day, and another one has not yet.
+    // One replica has downsampled a day, and another has not yet.
     let windows = selection.windows.filter(|windows| windows.figure == Some(Figure::Values));
     let selection = Selection { windows, ..selection.clone() };
     let mut raw = select_once(core, (&selection, series_max), budget, freshness).await?;
-    // Where raw samples are gone, the first read is the better one: it has the figures that the reader asked for.
+    // Where raw samples are gone, the first result is better, because it has the aggregates that the caller
+    // requested.
     let mut first: HashMap<Labels, SeriesColumns> =
         answer.value.into_iter().map(|series| (series.labels.clone(), series)).collect();
     for series in raw.value.iter_mut().filter(|series| series.has_gaps()) {
@@ -157,7 +163,7 @@ pub(crate) async fn select<P: Peers>(
     Ok(raw)
 }
 
-/// Whether replicas have different samples where some were left out.
+/// Returns whether replicas have different samples in a range where some samples were omitted.
 fn differ_in_part(series: &[SeriesColumns]) -> bool {
     series.iter().any(SeriesColumns::differs_in_part)
 }
@@ -206,7 +212,7 @@ async fn select_once<P: Peers>(
     read::finish(core, started, missing, (items, move || crate::reads::merge::join_series(series))).await
 }
 
-/// Those of some shards that need not be compared for a read that may lack what came within `age_max`, and the others.
+/// Splits `shards` into those that a confirmation within `age_max` covers, and those that must be compared.
 async fn unconfirmed<P: Peers>(
     core: &Arc<Core<P>>,
     selection: &Selection,
@@ -228,7 +234,7 @@ pub struct Readers {
     pub shards: BTreeMap<NodeId, BTreeSet<ShardId>>,
 }
 
-/// See [`crate::Coordinator::readers`].
+/// Implements [`crate::Coordinator::assign_shards`].
 pub(crate) fn readers<P: Peers>(core: &Core<P>, tenant: &TenantId) -> Option<Readers> {
     let (tenant, members) = core.tenant(tenant);
     let placement = core.placement.load();
@@ -264,7 +270,7 @@ async fn read_and_compare<P: Peers>(
     Ok(Compared { missing, ..compared })
 }
 
-/// See [`crate::Coordinator::others`].
+/// Implements [`crate::Coordinator::peer_digests`].
 pub(crate) async fn others<P: Peers>(
     core: &Arc<Core<P>>,
     (selection, series_max): (&Selection, usize),
@@ -284,7 +290,7 @@ pub(crate) async fn others<P: Peers>(
     if shards.is_empty() {
         return Ok(Some(found));
     }
-    // Nobody sends samples.
+    // No replica sends samples, so the budget can be empty.
     let taking = Arc::new(Taking::new(Arc::new(SampleBudget::new(0, 0, &Memory::unlimited()))));
     let question = Question {
         own: Some(|shard, epoch| ShardCopy { shard, epoch, part: Part::Own }),
@@ -300,7 +306,7 @@ pub(crate) async fn others<P: Peers>(
     Ok(is_whole.then_some(found))
 }
 
-/// See [`crate::Coordinator::settle`].
+/// Implements [`crate::Coordinator::merge_differing`].
 pub(crate) async fn settle<P: Peers>(
     core: &Arc<Core<P>>,
     question: (&Selection, usize),
@@ -315,7 +321,7 @@ pub(crate) async fn settle<P: Peers>(
     Ok((!differ_in_part(&joined)).then_some(joined))
 }
 
-/// Asks for the series of a shard where `is_whole` says so, and otherwise for digests.
+/// Builds a read that requests a shard's series where `is_whole` returns true, and its digests otherwise.
 fn question<P: Peers>(
     core: &Arc<Core<P>>,
     (selection, series_max, shards): (&Selection, usize, BTreeSet<ShardId>),
@@ -323,7 +329,8 @@ fn question<P: Peers>(
     is_whole: impl Fn(&NodeId, ShardId, Round) -> bool + Send + Sync + 'static,
 ) -> Question<'static, ShardCopy> {
     let (_, members) = core.tenant(&selection.tenant);
-    // Before anything is read here: what comes meanwhile is no reason to believe that others have the same.
+    // Take the hashes before the local read. Samples that arrive in between are no evidence that other
+    // replicas match.
     let known = Arc::new(known(core, selection, &shards));
     let (peers, selection, taken) = (Arc::clone(&core.peers), selection.clone(), Arc::clone(taking));
     let unread = core.metrics.unread_shards.clone();
@@ -373,7 +380,7 @@ fn question<P: Peers>(
     Question { call: Arc::new(call), charge: None, combine: None, shards, own: None, moment: None }
 }
 
-/// Passes answers on as something else.
+/// Converts replies and forwards them to another channel.
 async fn pass_on<A, T>(
     mut from: mpsc::Receiver<Replies<A>>,
     to: &mpsc::Sender<Replies<T>>,
@@ -390,15 +397,15 @@ async fn pass_on<A, T>(
     }
 }
 
-/// What came of a shard.
+/// The responses of all replicas for one shard.
 struct Found {
-    /// By the nodes from which they come.
+    /// The series, by the node that sent them.
     series: Vec<(NodeId, Vec<SeriesColumns>)>,
     is_own: bool,
     others: Others,
 }
 
-/// How much work it is to look at them.
+/// Estimates the work of comparing the responses, in items.
 fn items(copies: &[ShardCopy]) -> usize {
     let of = |copy: &ShardCopy| match &copy.part {
         Part::Series(_, series) => items_of(series),
@@ -422,7 +429,7 @@ fn by_shard(copies: Vec<ShardCopy>) -> BTreeMap<ShardId, Found> {
     shards
 }
 
-/// What came of a comparison.
+/// The result of comparing replicas.
 #[derive(Default)]
 struct Compared {
     series: Vec<Vec<SeriesColumns>>,
@@ -436,7 +443,7 @@ struct Compared {
 fn compare(tenant: &TenantId, me: &NodeId, copies: Vec<ShardCopy>) -> Compared {
     let mut compared = Compared::default();
     for (shard, Found { series: read, mut others, .. }) in by_shard(copies) {
-        // What is the same on this node and another one says nothing about a third.
+        // A match between this node and a second one says nothing about a third.
         let is_partly_compared = others.replicas.iter().any(|(_, digests)| digests.from_ms > i64::MIN);
         if read.is_empty() || is_partly_compared && read.iter().any(|(node, _)| node != me) {
             compared.again.insert(shard);
@@ -453,7 +460,8 @@ fn compare(tenant: &TenantId, me: &NodeId, copies: Vec<ShardCopy>) -> Compared {
     compared
 }
 
-/// Reads series from the replicas on which they differ. `None`: one of these does not answer now.
+/// Reads series from the replicas on which they differ. Returns `None` if one of them does not respond in
+/// time.
 async fn fetch<P: Peers>(
     core: &Arc<Core<P>>,
     (selection, series_max): (&Selection, usize),
@@ -477,7 +485,7 @@ async fn fetch<P: Peers>(
     Ok(found.map(|found| found.into_iter().flatten().collect()))
 }
 
-/// Reads series from one replica. `None`: it does not answer now, or not for all shards.
+/// Reads series from one replica. Returns `None` if it does not respond for all shards.
 async fn ask<P: Peers>(
     core: &Core<P>,
     node: &NodeId,

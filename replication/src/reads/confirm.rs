@@ -1,7 +1,9 @@
-//! Reads that need not know of the last moment: one comparison of replicas is good for many of them.
+//! Replica confirmation for reads that tolerate slightly stale data: one comparison of replicas serves many
+//! reads.
 //!
-//! The rules of a node look at the same times, again and again. Another replica confirms once that it has the same samples there, for all
-//! that are evaluated within a second; then this node reads its own.
+//! The rules on a node query the same time range again and again. Another replica confirms once that it has
+//! the same samples in that range. All rules that are evaluated within a second then read only the local
+//! replica.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -24,14 +26,15 @@ use crate::{
 /// Most rules look back less than this.
 const LOOKS_BACK_MS: i64 = 600_000;
 
-/// What a replica says of a shard.
+/// One replica's verdict on whether it matches the local replica for a shard.
 struct Same {
     shard: ShardId,
     epoch: Epoch,
     is_same: bool,
 }
 
-/// The shards that need not be compared for a read that may lack what came within `age_max`. `None`: all must be.
+/// Returns the shards that need no comparison for a read that may miss samples from the last `age_max`. With
+/// `None`, all shards must be compared.
 pub(crate) async fn confirmed<P: Peers>(
     core: &Arc<Core<P>>,
     selection: &Selection,
@@ -45,7 +48,7 @@ pub(crate) async fn confirmed<P: Peers>(
     }
     let shards: BTreeSet<ShardId> = core.tenant(&selection.tenant).0.read.ids().into_iter().collect();
     let earliest = TimestampMs(selection.start.0.min(selection.end.0.saturating_sub(LOOKS_BACK_MS)));
-    // Soon after its start, a node knows shorter times only.
+    // Soon after its start, a node has hashes only for shorter time ranges.
     let known = [earliest, selection.start].into_iter().find_map(|start| {
         let selection = Selection { start, matchers: Vec::new(), ..selection.clone() };
         let known = known(core, &selection, &shards);
@@ -76,7 +79,7 @@ pub(crate) async fn confirmed<P: Peers>(
                         });
                         ShardReply { shard, result }
                     });
-                    // The receiver is gone once the read has its answers.
+                    // The receiver is dropped once the read has enough responses.
                     let _ = replies.send(same.collect()).await;
                 }
             };
@@ -106,7 +109,8 @@ pub(crate) async fn confirmed<P: Peers>(
     Ok(Some(confirmed))
 }
 
-/// What this node's replicas know of the selected times without reading them, of the shards that queries read here.
+/// Returns the local hashes of the selected time range, for those of `shards` for which this node serves
+/// reads.
 pub(super) fn known<P: Peers>(
     core: &Core<P>,
     selection: &Selection,

@@ -1,4 +1,4 @@
-//! What other replicas have confirmed lately: that they have the same samples as this one.
+//! Cache of recent confirmations that another replica has the same samples as the local one.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub(crate) struct Confirmations(Mutex<HashMap<TenantId, Arc<Confirmed>>>);
 
-/// The shards of which another replica has the same samples between two times as this one.
+/// The shards for which another replica matches the local one within a time range.
 pub(crate) struct Confirmed {
     pub(crate) at: Instant,
     pub(crate) range: (TimestampMs, TimestampMs),
@@ -21,10 +21,10 @@ pub(crate) struct Confirmed {
 }
 
 impl Confirmations {
-    /// One that covers the selected times.
+    /// Returns a confirmation that covers the selected time range and is younger than `age_max`.
     pub(crate) fn get(&self, selection: &Selection, age_max: Duration) -> Option<Arc<Confirmed>> {
         let mut all = self.0.lock();
-        // Nobody asks for older ones.
+        // No caller accepts older confirmations.
         all.retain(|_, confirmed| confirmed.at.elapsed() < age_max);
         let confirmed = all.get(&selection.tenant)?;
         let (start, end) = confirmed.range;

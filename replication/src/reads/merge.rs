@@ -1,7 +1,7 @@
-//! Many replicas' answers to one.
+//! Merges the responses of several replicas into one result.
 //!
-//! Pure. The result does not depend on the order of the answers. If replicas have different samples for the same
-//! time, the rule of `saturn_model::resolve` decides.
+//! The functions are pure, and the result does not depend on the order of the responses. If replicas have
+//! different samples for the same timestamp, `saturn_model::resolve` decides.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -10,7 +10,7 @@ use saturn_model::{Exemplar, Labels, Listed, MetricMetadata, SeriesColumns, Seri
 
 use crate::{LabelItems, LabelsAnswer};
 
-/// One series per label set, in any order.
+/// Merges the responses into one series per label set, in any order.
 pub(crate) fn merge_series(answers: Vec<Vec<SeriesColumns>>) -> Vec<SeriesColumns> {
     let mut merged: Vec<SeriesColumns> = Vec::with_capacity(answers.first().map_or(0, Vec::len));
     let mut place_of: HashMap<Labels, usize> = HashMap::with_capacity(merged.capacity());
@@ -43,7 +43,7 @@ pub(crate) fn join_series(shards: Vec<Vec<SeriesColumns>>) -> Vec<SeriesColumns>
     joined
 }
 
-/// All label sets once, sorted.
+/// Returns the distinct label sets, sorted.
 pub(crate) fn merge_label_sets(answers: Vec<LabelsAnswer>) -> Listed<Labels> {
     merge_listed(answers, |items| match items {
         LabelItems::Series(sets) => sets,
@@ -51,7 +51,7 @@ pub(crate) fn merge_label_sets(answers: Vec<LabelsAnswer>) -> Listed<Labels> {
     })
 }
 
-/// All metadata once, by metric.
+/// Returns the distinct metadata entries, sorted by metric.
 pub(crate) fn merge_metadata(answers: Vec<LabelsAnswer>) -> Listed<MetricMetadata> {
     merge_listed(answers, |items| match items {
         LabelItems::Metadata(metadata) => metadata,
@@ -59,7 +59,7 @@ pub(crate) fn merge_metadata(answers: Vec<LabelsAnswer>) -> Listed<MetricMetadat
     })
 }
 
-/// All exemplars once, by series and time.
+/// Returns the distinct exemplars, sorted by series and timestamp.
 pub(crate) fn merge_exemplars(answers: Vec<LabelsAnswer>) -> Vec<SeriesExemplars> {
     let mut merged: BTreeMap<Labels, BTreeSet<Exemplar>> = BTreeMap::new();
     for answer in answers {

@@ -1,23 +1,23 @@
-//! Measures how long replicas take to answer reads, to decide when to ask another one.
+//! Tracks the read latency of replicas, to decide when a read is hedged.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// How many answers are remembered.
+/// Number of latencies that are kept.
 const REMEMBERED: usize = 100;
-/// With fewer, nobody can tell what is slow.
+/// Minimum number of latencies for a meaningful estimate.
 const ENOUGH: usize = 20;
-/// Below this, asking another replica costs more than it saves.
+/// Below this delay, a hedged request costs more than it saves.
 const HEDGE_MIN: Duration = Duration::from_millis(50);
 
-/// The times of the latest answers.
+/// The latencies of the most recent replica reads.
 #[derive(Debug, Default)]
 pub(crate) struct ReadPace(Mutex<VecDeque<Duration>>);
 
 impl ReadPace {
-    /// Records that a replica has answered everything it was asked for.
+    /// Records the latency of a complete response.
     pub(crate) fn answered(&self, took: Duration) {
         let mut times = self.0.lock();
         if times.len() == REMEMBERED {
@@ -26,8 +26,8 @@ impl ReadPace {
         times.push_back(took);
     }
 
-    /// How long a read waits before it asks more replicas: twice the time within which almost all recent answers
-    /// arrived, and at most `at_most`.
+    /// Returns how long a read waits before it is hedged: twice the 98th percentile of recent latencies, and
+    /// at most `at_most`.
     pub(crate) fn hedge_after(&self, at_most: Duration) -> Duration {
         let mut times: Vec<Duration> = self.0.lock().iter().copied().collect();
         times.sort_unstable();

@@ -1,11 +1,13 @@
-//! The state of a read: which replicas were asked for which shards, and which to ask next.
+//! The read quorum tracker: records which replicas were called for which shards, and chooses the next ones.
 //!
-//! Pure: the coordinator's core for reads. `read` and the simulator (`tests/sim/`) both run it. Every shard needs
-//! answers from a quorum of its slots under one epoch. At first exactly a quorum is asked; after a failure, a
-//! refusal or a long silence, the next slot is asked. The order is: this node, then nodes that are alive
-//! according to gossip. If this node has the shard, others mostly only confirm what it has, so it asks as few of them as it can: the one
-//! after it by name, and so on. Otherwise, the shard's number decides, so that the load spreads evenly. A node that fills several slots
-//! is asked once, and its answer counts for each of them.
+//! The tracker is pure, so that `scatter_gather` and the simulator (`tests/sim/`) share it. Every shard needs
+//! responses from a quorum of its slots under one epoch. At first exactly a quorum is called. After a
+//! failure, a rejection or a long delay, the next slot is called.
+//!
+//! This node comes first, then the nodes that gossip reports alive. If this node has the shard, the others
+//! mostly only confirm its data, so it calls as few distinct nodes as it can: the next one by name, and so
+//! on. Otherwise the shard's number decides, so that the load spreads evenly. A node that fills several slots
+//! is called once, and its response counts for each of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,43 +16,44 @@ use saturn_ring::{Epoch, NodeId, Placement, ShardRecord};
 
 use crate::MissingShard;
 
-/// One request to send.
+/// A read request to send to one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// To whom.
+    /// The replica's node.
     pub node: NodeId,
-    /// The shards to ask for, each with the epoch that the answer must have.
+    /// The shards to read, each with the epoch that the response must have.
     pub shards: Vec<(ShardId, Epoch)>,
 }
 
-/// All shards of a read; `T` is what a replica answers for one of them.
+/// The progress of all shards of a read. `T` is a replica's response for one shard.
 pub struct ReadProgress<T> {
     /// The index is the shard's number.
     shards: Vec<ShardRead<T>>,
-    /// Who has answered for any shard.
+    /// The nodes that have responded for any shard.
     heard: BTreeSet<NodeId>,
 }
 
 struct ShardRead<T> {
     epoch: Epoch,
     quorum: usize,
-    /// The record's nodes, in the order in which they are asked, each with its number of slots.
+    /// The record's nodes in call order, each with its number of slots.
     candidates: Vec<(NodeId, usize)>,
-    /// How many of the candidates were asked.
+    /// Number of candidates that were called.
     asked: usize,
-    /// The slots of those that have not answered.
+    /// Number of slots whose node was called and has not responded.
     waiting: usize,
     answers: Vec<T>,
-    /// The slots of the nodes that have answered; their answers may already be merged.
+    /// Number of slots whose node has responded. Their responses may already be merged.
     answered: usize,
     failures: Vec<String>,
     restarts: u8,
 }
 
-/// How often a request follows a shard to a newer record. A complete move has three.
+/// Maximum number of times that a request restarts a shard under a newer record. A complete move produces
+/// three records.
 pub const RESTARTS_MAX: u8 = 8;
 
-/// The nodes of a shard's record in the order in which to ask them, each with its number of slots.
+/// Returns the nodes of a shard's record in call order, each with its number of slots.
 pub(crate) fn preference(
     shard: ShardId,
     record: &ShardRecord,
@@ -107,7 +110,7 @@ impl<T> ShardRead<T> {
 }
 
 impl<T> ReadProgress<T> {
-    /// Nobody has been asked yet.
+    /// Creates the state of a read that has not called any replica yet.
     pub fn new(placement: &Placement, me: &NodeId, is_alive: impl Fn(&NodeId) -> bool) -> Self {
         let shards = (0_u16..).map(ShardId).zip(&placement.shards);
         let shards =
@@ -115,17 +118,17 @@ impl<T> ReadProgress<T> {
         Self { shards: shards.collect(), heard: BTreeSet::new() }
     }
 
-    /// The requests that are needed for every shard to reach its quorum.
+    /// Returns the calls that are needed for every shard to reach its quorum.
     pub fn ask_needed(&mut self) -> Vec<Ask> {
         self.ask(|read| read.quorum.saturating_sub(read.answered + read.waiting))
     }
 
-    /// One more request for every shard that still waits and has replicas left to ask.
+    /// Returns one more call for every incomplete shard that has replicas left.
     pub fn ask_spare(&mut self) -> Vec<Ask> {
         self.ask(|read| usize::from(!read.is_complete()))
     }
 
-    /// Requests for so many more slots of each shard, as far as there are any.
+    /// Returns calls for `how_many` more slots of each shard, as far as slots are left.
     fn ask(&mut self, how_many: impl Fn(&ShardRead<T>) -> usize) -> Vec<Ask> {
         let mut by_node: BTreeMap<NodeId, Vec<(ShardId, Epoch)>> = BTreeMap::new();
         for (shard, read) in (0_u16..).map(ShardId).zip(&mut self.shards) {
@@ -139,7 +142,7 @@ impl<T> ReadProgress<T> {
         by_node.into_iter().map(|(node, shards)| Ask { node, shards }).collect()
     }
 
-    /// A replica answered for a shard.
+    /// Records a replica's response for a shard.
     pub fn answered(&mut self, shard: ShardId, epoch: Epoch, node: &NodeId, answer: T) {
         if let Some((read, slots)) = self.awaited(shard, epoch, node) {
             read.answers.push(answer);
@@ -150,12 +153,12 @@ impl<T> ReadProgress<T> {
         }
     }
 
-    /// Who has answered for any shard.
+    /// Returns the nodes that have responded for any shard.
     pub fn heard(&self) -> &BTreeSet<NodeId> {
         &self.heard
     }
 
-    /// Some shards are not read.
+    /// Excludes shards from the read.
     pub fn leave_out(&mut self, is_left_out: impl Fn(ShardId) -> bool) {
         for (shard, read) in (0_u16..).map(ShardId).zip(&mut self.shards) {
             if is_left_out(shard) {
@@ -164,30 +167,31 @@ impl<T> ReadProgress<T> {
         }
     }
 
-    /// Takes the answers for a shard, if there are several: the caller merges them for
+    /// Takes a shard's responses if there are several. The caller merges them and calls
     /// [`ReadProgress::put_back`].
     pub fn take_several(&mut self, shard: ShardId) -> Option<Vec<T>> {
         let read = self.shards.get_mut(usize::from(shard.0)).filter(|read| read.answers.len() > 1)?;
         Some(std::mem::take(&mut read.answers))
     }
 
-    /// Returns the merged answers of [`ReadProgress::take_several`].
+    /// Stores the merged result of the responses from [`ReadProgress::take_several`].
     pub fn put_back(&mut self, shard: ShardId, answer: T) {
         self.shards[usize::from(shard.0)].answers.push(answer);
     }
 
-    /// A replica did not answer for a shard.
+    /// Records that a replica failed for a shard.
     pub fn failed(&mut self, shard: ShardId, epoch: Epoch, node: &NodeId, reason: &str) {
         if let Some((read, _)) = self.awaited(shard, epoch, node) {
             read.failures.push(format!("{node}: {reason}"));
         }
     }
 
-    /// A shard that waits for this node, and the node's number of slots.
+    /// Marks a node as no longer awaited for a shard. Returns the shard's state and the node's number of
+    /// slots.
     fn awaited(&mut self, shard: ShardId, epoch: Epoch, node: &NodeId) -> Option<(&mut ShardRead<T>, usize)> {
         let read = self.shards.get_mut(usize::from(shard.0))?;
         if read.epoch != epoch {
-            return None; // An answer to what was asked before the shard was restarted.
+            return None; // A response to a call from before the shard was restarted.
         }
         let slots = read.candidates.iter().find(|(candidate, _)| candidate == node)?.1;
         read.waiting = read.waiting.saturating_sub(slots);
@@ -217,7 +221,8 @@ impl<T> ReadProgress<T> {
         self.shards.iter().all(|read| read.is_complete() || read.waiting == 0)
     }
 
-    /// All answers, and the shards without a quorum. `silence` describes replicas that did not answer.
+    /// Returns all responses, and the shards without a quorum. `no_response` describes replicas that did not
+    /// respond.
     pub fn finish(self, silence: &str) -> (Vec<T>, Vec<MissingShard>) {
         let (mut answers, mut missing) = (Vec::new(), Vec::new());
         for (shard, mut read) in (0_u16..).map(ShardId).zip(self.shards) {

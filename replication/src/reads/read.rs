@@ -1,9 +1,9 @@
-//! The read path: a quorum of every shard's replicas is asked, their answers are merged.
+//! Scatter-gather reads: calls a quorum of every shard's replicas and merges their responses.
 //!
-//! [`ReadProgress`] decides which replicas to ask; this module sends, waits, and hedges. One request per replica
-//! covers all shards that it is asked for. Answers arrive shard by shard, and several answers for one shard are
-//! merged at once, to hold as few copies as possible. When the read has its answers, or the caller is gone, the
-//! remaining requests are dropped.
+//! [`ReadProgress`] decides which replicas to call; this module sends, waits, and hedges. One request per
+//! replica covers all shards that are read from it. Responses arrive shard by shard, and several responses
+//! for one shard are merged at once, to hold as few copies as possible. When the read has enough responses,
+//! or the caller is gone, the remaining requests are dropped.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -27,57 +27,57 @@ use crate::{
     PeerError, Peers, ReadAnswer, ReadError, Replies, SelectRequest, ShardRefusal, ShardReply,
 };
 
-/// How many batches of shards' answers may wait, per replica and in all.
+/// Maximum number of queued reply batches, per replica and in total.
 pub(super) const REPLIES_WAITING_MAX: usize = 16;
 
-/// To merge or compare so many takes less than a tenth of a millisecond.
+/// Merging or comparing this many items takes less than 0.1 ms, so it runs inline.
 const ITEMS_QUICK: usize = 1000;
-/// What an item of labels takes, roughly.
+/// Approximate size of one item of a label response.
 const ITEM_BYTES: usize = 100;
-/// So many samples are as much work as a series.
+/// Number of samples that cost as much work as one series.
 const ITEM_SAMPLES: usize = 10;
 
-/// A call to a replica for some shards, whose replies go to the sender.
+/// A function that calls a replica for some shards, and sends its replies to the channel.
 pub(super) type Call<T> =
     dyn Fn(Ask, Round, mpsc::Sender<Replies<T>>) -> BoxFuture<'static, Result<(), PeerError>> + Send + Sync;
 
-/// Why a replica is asked.
+/// The reason for calling a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Round {
-    /// It is one of the quorum that is asked at first.
+    /// The replica belongs to the initial quorum.
     First,
-    /// Another one failed, is slow, or has a newer record.
+    /// Another replica failed, is slow, or has a newer record.
     Later,
 }
 
-/// Makes one answer for a shard of several.
+/// Merges several responses for a shard into one.
 type Combine<T> = dyn Fn(ShardId, Vec<T>) -> Result<T, OverBudget> + Send + Sync;
 
-/// Charges an answer to the query's budget as it comes, and may keep a part of it.
+/// Charges an arriving response to the query's budget, and may take a part of it.
 type Charge<T> = dyn Fn(&mut T) -> Result<(), OverBudget> + Send + Sync;
 
-/// What is asked of the replicas.
+/// Describes a quorum read: its shards, how to call a replica, and how to process the responses.
 pub(super) struct Question<'a, T> {
     pub(super) call: Arc<Call<T>>,
-    /// `None`: the call has done that.
+    /// `None` if the call charges the budget itself.
     pub(super) charge: Option<Box<Charge<T>>>,
-    /// `None`: several answers for a shard are kept separately.
+    /// With `None`, several responses for a shard are kept separately.
     pub(super) combine: Option<Arc<Combine<T>>>,
     /// The shards to read.
     pub(super) shards: BTreeSet<ShardId>,
-    /// This node's answer for a shard, if it is known without asking.
+    /// Produces the local response for a shard, if that needs no call.
     pub(super) own: Option<fn(ShardId, Epoch) -> T>,
-    /// Learns who has answered.
+    /// The read position in which the responding nodes are recorded.
     pub(super) moment: Option<&'a Moment>,
 }
 
-/// News of a call.
+/// An event from a call to a replica.
 enum Event<T> {
     Replies {
         node: NodeId,
         replies: Vec<(Epoch, ShardReply<T>)>,
     },
-    /// It is over, and these shards got no reply.
+    /// The call has ended without a reply for these shards.
     Ended {
         node: NodeId,
         silent: HashMap<ShardId, Epoch>,
@@ -115,13 +115,15 @@ fn footprint_of(series: &[SeriesColumns]) -> Footprint {
     held
 }
 
-/// Label names or values of the selected series, at least `limit` if there are so many.
+/// Reads the label names or values of the selected series. Returns at least `limit` of them, if that many
+/// exist.
 pub(crate) async fn texts<P: Peers>(
     core: &Arc<Core<P>>,
     selection: &Selection,
     question: (LabelsQuestion, ListBounds<'_>),
 ) -> Result<ReadAnswer<Listed<String>>, ReadError> {
-    // A replica sends the texts of all its shards with one of them. They stay right if that shard is read again.
+    // A replica sends the strings of all its shards with one shard's reply. They stay valid if that shard is
+    // read again.
     let found: Arc<Mutex<Vec<String>>> = Arc::default();
     let keep = Arc::clone(&found);
     let keep = move |answer: &mut LabelsAnswer| {
@@ -138,7 +140,7 @@ pub(crate) async fn texts<P: Peers>(
     Ok(ReadAnswer { value: Listed { items, truncated }, completeness })
 }
 
-/// Label data of the selected series, at most `limit` items per shard; `merge` combines the answers.
+/// Reads label data of the selected series, at most `limit` items per shard. `merge` combines the responses.
 pub(crate) async fn labels<P: Peers, R: Send + 'static>(
     core: &Arc<Core<P>>,
     selection: &Selection,
@@ -148,7 +150,7 @@ pub(crate) async fn labels<P: Peers, R: Send + 'static>(
     ask_labels(core, selection, question, |_| {}, merge).await
 }
 
-/// Each answer is given to `keep` when it comes.
+/// Reads label data from a quorum, and passes each response to `keep` as it arrives.
 async fn ask_labels<P: Peers, R: Send + 'static>(
     core: &Arc<Core<P>>,
     selection: &Selection,
@@ -185,12 +187,12 @@ async fn ask_labels<P: Peers, R: Send + 'static>(
     finish(core, started, missing, (items, move || merge(answers))).await
 }
 
-/// As how many items series count.
+/// Estimates the work of merging these series, in items.
 pub(super) fn items_of(series: &[SeriesColumns]) -> usize {
     series.iter().map(|series| 1 + series.weight() / ITEM_SAMPLES).sum()
 }
 
-/// Does work on so many items, on a thread of its own if that may take a while.
+/// Runs `work` inline if `items` is small, and otherwise on a blocking thread.
 pub(super) async fn compute<R: Send + 'static>(
     items: usize,
     work: impl FnOnce() -> R + Send + 'static,
@@ -201,7 +203,7 @@ pub(super) async fn compute<R: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|error| ReadError::Internal(error.to_string()))
 }
 
-/// The answer of a read that is over, with so many items to merge.
+/// Records the metrics of a finished read and merges its responses. `items` estimates the work.
 pub(super) async fn finish<P: Peers, R: Send + 'static>(
     core: &Core<P>,
     started: Instant,
@@ -219,7 +221,7 @@ pub(super) async fn finish<P: Peers, R: Send + 'static>(
     Ok(ReadAnswer { value: compute(items, merge).await?, completeness })
 }
 
-/// Asks until every shard has its quorum, no replica is left to ask, or the time is up.
+/// Calls replicas until every shard has its quorum, no replica is left, or the read times out.
 pub(super) async fn gather<P: Peers, T: Send + 'static>(
     core: &Arc<Core<P>>,
     question: &Question<'_, T>,
@@ -283,7 +285,7 @@ pub(super) async fn gather<P: Peers, T: Send + 'static>(
     Ok(progress.finish(&format!("no answer within {:?}", settings.read_timeout)))
 }
 
-/// Asks one replica. If its placement is older, it gets this node's placement and is asked once more.
+/// Calls one replica. If its placement is older, it receives this node's placement and is called once more.
 async fn ask_replica<P: Peers, T: Send + 'static>(
     core: Arc<Core<P>>,
     call: Arc<Call<T>>,
@@ -310,7 +312,7 @@ async fn ask_replica<P: Peers, T: Send + 'static>(
                     silent.remove(&reply.shard);
                     replies.push((epoch, reply));
                 }
-                // The receiver is gone once the read has its answers.
+                // The receiver is dropped once the read has enough responses.
                 let _ = events.send(Event::Replies { node: node.clone(), replies }).await;
             }
             behind
@@ -335,7 +337,7 @@ async fn ask_replica<P: Peers, T: Send + 'static>(
     let _ = events.send(Event::Ended { node, silent, error }).await;
 }
 
-/// Passes a replica's answers to the progress, and adopts newer records from it.
+/// Passes a replica's responses to the progress, and adopts newer records from it.
 async fn take<P: Peers, T: Send + 'static>(
     core: &Core<P>,
     question: &Question<'_, T>,

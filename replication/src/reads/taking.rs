@@ -1,8 +1,8 @@
-//! Charges the samples of one selection to the query's budget while replicas send them, and stops the senders
-//! when the query does not need more.
+//! Charges the samples of one selection to the query's budget while replicas send them, and stops the
+//! replicas when the query needs no more.
 //!
-//! For each shard, the replica that has sent the most samples counts. The merged answer cannot be smaller than
-//! that, so only answers that are really over the budget are refused.
+//! For each shard, only the replica that has sent the most samples counts. The merged result cannot be
+//! smaller than that, so a query is rejected only if it really exceeds the budget.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use tokio::sync::mpsc;
 
 use crate::{PeerError, Replies};
 
-/// Counts the samples of a selection.
+/// Tracks the samples and memory of one selection against the query's budget.
 #[derive(Debug)]
 pub struct Taking {
     budget: Arc<SampleBudget>,
-    /// The most that is held of each shard.
+    /// The largest response so far for each shard.
     by_shard: Mutex<HashMap<ShardId, Footprint>>,
     stopped: AtomicBool,
 }
 
-/// Tells replicas that are still sending that the read is over.
+/// Stops the replicas that are still sending when it is dropped.
 pub(crate) struct StopOnDrop(pub(crate) Arc<Taking>);
 
 impl Drop for StopOnDrop {
@@ -32,7 +32,7 @@ impl Drop for StopOnDrop {
     }
 }
 
-/// Where a replica's answers go, shard by shard.
+/// Receives a replica's responses, shard by shard.
 #[derive(Clone, Debug)]
 pub struct SelectSink {
     taking: Arc<Taking>,
@@ -44,7 +44,7 @@ impl Taking {
         Self { budget, by_shard: Mutex::default(), stopped: AtomicBool::new(false) }
     }
 
-    /// So much of the shard is held in one answer.
+    /// Charges the budget for a shard's response that has grown to this size.
     pub(crate) fn hold(&self, shard: ShardId, answer: Footprint) -> Result<(), OverBudget> {
         let mut by_shard = self.by_shard.lock();
         let held = by_shard.entry(shard).or_default();
@@ -56,7 +56,7 @@ impl Taking {
         self.budget.grow(more)
     }
 
-    /// Nobody wants more.
+    /// Signals that the read needs no more data.
     pub(crate) fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
     }
@@ -67,11 +67,12 @@ impl SelectSink {
         Self { taking, replies }
     }
 
-    /// To be called as an answer for a shard grows, with what it holds so far.
+    /// Charges the current size of a shard's response. Call it as the response grows.
     ///
     /// # Errors
-    /// [`PeerError::OverBudget`] if the query may not hold that much, and [`PeerError::Timeout`] if it is over:
-    /// stop reading and drop what was read.
+    ///
+    /// [`PeerError::OverBudget`] if the query may not hold that much, and [`PeerError::Timeout`] if the query
+    /// has ended. In both cases the caller must stop reading and drop its data.
     pub fn hold(&self, shard: ShardId, answer: Footprint) -> Result<(), PeerError> {
         if self.taking.stopped.load(Ordering::Relaxed) {
             return Err(PeerError::Timeout);
@@ -82,9 +83,9 @@ impl SelectSink {
         })
     }
 
-    /// Hands over answers of whole shards.
+    /// Delivers the responses of complete shards.
     pub async fn reply(&self, replies: Replies<Vec<SeriesColumns>>) {
-        // The receiver is gone once the read has its answers.
+        // The receiver is dropped once the read has enough responses.
         let _ = self.replies.send(replies).await;
     }
 

@@ -1,4 +1,4 @@
-//! Replicas in memory: they fence, ask for labels, fail, hang and lag as told.
+//! In-memory mock replicas that check epochs, request labels, and fail, hang or lag on demand.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(crate) struct Replica {
     pub(crate) delay: Duration,
     /// Whether its own clients wait too long.
     pub(crate) held_up: bool,
-    /// Every reply to an append says this.
+    /// If set, the reply to every append.
     pub(crate) append_reply: Option<BatchReply>,
     /// Reads find more series than allowed.
     pub(crate) too_many: bool,
@@ -39,11 +39,11 @@ pub(crate) struct Replica {
     pub(crate) appends: u32,
     pub(crate) appended_labels: usize,
     pub(crate) selects: u32,
-    /// How often it was asked for digests.
+    /// Number of digest requests received.
     pub(crate) digests: u32,
-    /// How often it was asked whether it has the same.
+    /// Number of hash comparisons received.
     pub(crate) comparisons: u32,
-    /// Shards of which it sent samples.
+    /// Number of shards for which it sent samples.
     pub(crate) sent_shards: usize,
     pub(crate) pushes: u32,
     /// Samples from this time on have changed.
@@ -149,7 +149,7 @@ impl Cluster {
         change(self.replicas.lock().get_mut(&id(node)).expect("the replica exists"))
     }
 
-    /// What a replica has of a shard.
+    /// Returns a replica's series of a shard.
     pub(crate) fn series(&self, node: &str, shard: ShardId) -> Vec<SeriesColumns> {
         self.with(node, |replica| replica.series_of(shard).map(columns).collect())
     }
@@ -158,7 +158,7 @@ impl Cluster {
         self.with(node, |replica| replica.dead = true);
     }
 
-    /// Every replica learns a record.
+    /// Sets the epoch of all records on these replicas.
     pub(crate) fn set_epoch(&self, nodes: &[&str], epoch: u64) {
         for node in nodes {
             self.with(node, |replica| {
@@ -418,14 +418,14 @@ impl Peers for Cluster {
     }
 
     fn is_alive(&self, _: &NodeId) -> bool {
-        true // Gossip lags: the coordinator must find out by itself.
+        true // Gossip lags, so the coordinator must detect failures itself.
     }
 }
 
-/// The labels of a test request's series, and how often they were asked for.
+/// The labels of a test request's series, and the number of lookups.
 pub(crate) struct TestLabels {
     pub(crate) asked: AtomicU32,
-    /// What the request takes in memory.
+    /// The memory that the request holds.
     pub(crate) bytes: usize,
 }
 

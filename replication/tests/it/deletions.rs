@@ -1,4 +1,4 @@
-//! What was deleted reaches every replica, or the answer names those that it did not reach.
+//! Tests that a deletion reaches every replica, or that the result names the replicas that it missed.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::cluster::{World, id};
 
-/// The records of all shards once something was deleted in each.
+/// Returns the records of all shards, each with one deletion added.
 fn deleted(world: &World) -> Vec<(ShardId, ShardRecord)> {
     let placement = world.placement.load();
     let next = |record: &ShardRecord| record.delete(Uuid::from_u128(1), Vec::new()).expect("deletes");

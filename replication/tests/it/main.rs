@@ -1,4 +1,4 @@
-//! The coordinator over replicas in memory, in virtual time.
+//! Tests of the coordinator against in-memory replicas, in virtual time.
 
 mod cluster;
 mod deletions;

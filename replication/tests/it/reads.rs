@@ -1,4 +1,5 @@
-//! What reads find, whom they ask, and what they say is missing.
+//! Tests of quorum reads: their results, the replicas that they call, and the shards that they report
+//! missing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ fn all_shards() -> BTreeSet<ShardId> {
     (0..SHARDS).map(ShardId).collect()
 }
 
-/// Waits until the background of earlier writes is over.
+/// Waits until earlier writes have finished in the background.
 async fn settle() {
     tokio::time::sleep(Duration::from_secs(5)).await;
 }
@@ -63,7 +64,7 @@ async fn an_acked_write_is_read_back_merged_and_sorted() {
     world.cluster.kill("c");
     world.write(SERIES, 3, 3.0).await.expect("acked");
     settle().await;
-    // a holds all three, b lacks the second, c the third; any two of them make the whole.
+    // a holds all three samples, b lacks the second and c the third. Any two of them have all samples.
     for dead in NODES {
         for node in NODES {
             world.cluster.with(node, |replica| replica.dead = node == dead);
@@ -166,13 +167,13 @@ async fn stale_and_behind_are_mended_on_the_way() {
     assert_eq!((missing_shards(&answer), answer.value.len()), (0, SERIES as usize));
 }
 
-/// Each sample is on two replicas or three, at random: whoever answers, the answer has all.
+/// Each sample is on two or three random replicas. The result must be complete whichever replicas respond.
 #[tokio::test(start_paused = true)]
 async fn what_replicas_differ_in_is_read_from_both() {
     differing_replicas(&[]).await;
 }
 
-/// The same if some know hashes of their windows.
+/// The result must also be complete if some replicas have window hashes.
 #[tokio::test(start_paused = true)]
 async fn windows_with_the_same_hash_need_no_look() {
     differing_replicas(&["a", "b"]).await;
@@ -196,7 +197,7 @@ async fn differing_replicas(with_hashes: &[&str]) {
             for (series, (_, samples)) in &mut replica.series {
                 samples.retain(|time, _| {
                     random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                    // Of each sample, at most one replica has none; of some series, b has nothing.
+                    // Each sample is missing on at most one replica, and b lacks some series entirely.
                     let is_whole_series = series % 7 == 0;
                     let lacking = if is_whole_series { 1 } else { (series ^ (*time as u128 / 7)) % 5 };
                     !is_whole_series && random >> 62 != 0 || NODES.get(lacking as usize) != Some(&node)
@@ -214,7 +215,7 @@ async fn differing_replicas(with_hashes: &[&str]) {
     assert!(world.metric("differing_series_total") > 0);
 }
 
-/// As an aggregation does it: this node's samples are read by the caller.
+/// Mimics aggregation pushdown, where the caller reads the local samples itself.
 #[tokio::test(start_paused = true)]
 async fn others_confirm_what_this_node_has() {
     let world = World::new(&NODES, 3);
@@ -328,7 +329,7 @@ async fn a_read_over_the_budget_ends_before_everything_was_sent() {
     let answer =
         world.coordinator.select(&everything(), 1000, &enough, Freshness::default()).await.expect("fits");
     assert_eq!((answer.value.len(), missing_shards(&answer), enough.held()), (samples, 0, samples));
-    // What another selector of the query holds counts, too.
+    // The memory of the query's other selectors counts too.
     let error = world
         .coordinator
         .select(&everything(), 1000, &enough, Freshness::default())

@@ -1,4 +1,4 @@
-//! When a write is acknowledged, and what its replicas are sent.
+//! Tests of quorum writes: when a write is acknowledged, and what the replicas receive.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -105,7 +105,7 @@ async fn a_replica_without_time_for_its_clients_is_waited_for() {
     world.cluster.with("c", |replica| (replica.delay, replica.held_up) = (Duration::from_millis(300), true));
     world.write(SERIES, 2, 1.0).await.expect("acked");
     assert_eq!(world.copies(SERIES, 2), [3; SERIES as usize]);
-    // But not for ever.
+    // The wait is bounded.
     world.cluster.with("c", |replica| replica.delay = Duration::from_secs(100));
     let start = Instant::now();
     world.write(SERIES, 3, 1.0).await.expect("acked");
@@ -126,7 +126,7 @@ async fn the_background_is_bounded() {
     assert_eq!(world.metric("background_drops_total{reason=\"budget\"}"), 1);
 }
 
-/// What a late replica keeps in memory is the whole request, and not only the samples that it gets.
+/// A slow replica keeps the whole request in memory, not only its own samples.
 #[tokio::test(start_paused = true)]
 async fn the_request_counts_that_a_late_replica_keeps() {
     let settings = Settings { background_bytes_max: 100 << 10, ..Settings::default() };
@@ -195,7 +195,7 @@ async fn acknowledgements_of_different_epochs_are_not_added_up() {
     let world = World::new(&NODES, 3);
     world.cluster.kill("c");
     world.cluster.set_epoch(&["b"], 4);
-    // b refuses the old epoch; a takes the new one only because it is handed the placement.
+    // b rejects the old epoch. a accepts the new one only because it receives the placement.
     world.write(SERIES, 1, 1.0).await.expect("acked");
     assert!(world.cluster.with("a", |replica| replica.pushes) > 0);
     assert_eq!(world.copies(SERIES, 1), [2; SERIES as usize]);

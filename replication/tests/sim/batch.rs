@@ -1,4 +1,4 @@
-//! The tests: batches of seeds, and the planted bugs.
+//! The simulator's tests: batches of seeds must pass, and each injected bug must be detected.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use crate::world::run;
 
 /// Seeds of `make test`.
 const SEEDS: u64 = 150;
-/// One of so many seeds is run twice, to see that a run is a function of its seed.
+/// One in this many seeds is run twice, to check that runs are deterministic.
 const TWICE_EVERY: u64 = 8;
 /// Seeds that once failed.
 const REGRESSIONS: &str = include_str!("regressions.txt");
@@ -24,7 +24,7 @@ fn regressions() -> Vec<u64> {
     lines.filter(|line| !line.is_empty()).map(|line| line.parse().expect("a seed a line")).collect()
 }
 
-/// Runs a seed, and some of them twice; says what was wrong, if anything was.
+/// Runs a seed, twice for some seeds. Returns the failure, if any, and the coverage.
 fn check(seed: u64) -> (Result<u64, String>, Marks) {
     let first = run(seed, None, false);
     let is_repeatable = !seed.is_multiple_of(TWICE_EVERY) || run(seed, None, false).hash == first.hash;
@@ -39,7 +39,7 @@ fn check(seed: u64) -> (Result<u64, String>, Marks) {
     (result, first.marks)
 }
 
-/// Runs seeds on so many threads; fails with the first ones that fail.
+/// Runs seeds on `threads` threads, and fails with the first failing seeds.
 fn batch(seeds: &[u64], threads: usize) -> (u64, Marks) {
     let (next, events) = (AtomicU64::new(0), AtomicU64::new(0));
     let (all, failures) = (Mutex::new(Marks::default()), Mutex::new(Vec::new()));
@@ -90,13 +90,13 @@ fn no_seed_loses_or_hides_a_write() {
     assert_eq!(marks.unseen(), [], "situations that no seed was in");
 }
 
-/// For whoever runs this with `--nocapture`.
+/// Prints a summary, which is visible with `--nocapture`.
 #[expect(clippy::print_stdout, reason = "tests' output is for people")]
 fn report(text: &str) {
     println!("{text}");
 }
 
-/// Fails unless one of so many seeds shows the bug in what is lost or hidden.
+/// Fails unless one of `seeds` seeds detects the injected bug.
 fn find(bug: Bug, seeds: u64) {
     let seeds = number("SATURN_SEEDS").unwrap_or(seeds);
     let found = (0..seeds).find_map(|seed| Some((seed, run(seed, Some(bug), false).violation?)));

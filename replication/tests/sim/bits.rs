@@ -1,6 +1,6 @@
-//! A set of small numbers: the samples of a shard, or parts of them.
+//! A bit set, which represents the samples of a shard.
 
-/// Which numbers are in it.
+/// A growable set of small integers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bits(Vec<u64>);
 
@@ -34,7 +34,7 @@ impl Bits {
         }
     }
 
-    /// The numbers of a range.
+    /// Returns the set of all numbers in `range`.
     pub(crate) fn of(range: std::ops::Range<usize>) -> Self {
         let mut bits = Self::default();
         range.for_each(|index| bits.insert(index));
@@ -48,17 +48,17 @@ impl Bits {
         shared.next().map(|(at, word)| at * 64 + word.trailing_zeros() as usize)
     }
 
-    /// Some 64 numbers, as a word.
+    /// Returns the 64-bit word at `index`.
     pub(crate) fn word(&self, index: usize) -> u64 {
         self.0.get(index).copied().unwrap_or_default()
     }
 
-    /// Words from one on, at most so many.
+    /// Returns at most `most` words, starting at word `from`.
     pub(crate) fn words(&self, from: usize, most: usize) -> Vec<u64> {
         self.0.iter().skip(from).take(most).copied().collect()
     }
 
-    /// Adds what is in words.
+    /// Adds the bits of `words`, starting at word `from`.
     pub(crate) fn put_words(&mut self, from: usize, words: &[u64]) {
         if self.0.len() < from + words.len() {
             self.0.resize(from + words.len(), 0);
@@ -72,7 +72,7 @@ impl Bits {
         self.0.len()
     }
 
-    /// The first number of this that is in none of the others.
+    /// Returns the first number of this set that is in none of `others`.
     pub(crate) fn first_missing_in(&self, others: &[&Self]) -> Option<usize> {
         self.0.iter().enumerate().find_map(|(at, word)| {
             let rest = others.iter().fold(*word, |rest, other| rest & !other.word(at));

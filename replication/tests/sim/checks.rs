@@ -1,4 +1,4 @@
-//! What must always be true of the simulated cluster, and what must become true once the faults have ended.
+//! Safety invariants of the simulated cluster, and liveness checks for after the faults have ended.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use crate::bits::Bits;
 use crate::planted::Bug;
 use crate::world::{REST_BY, World, index_of};
 
-/// Final reads in vain, after which something is wrong.
+/// Number of incomplete final reads after which the run fails.
 const FINAL_READS_MAX: u32 = 20;
 
-/// The reads after everything has come to rest.
+/// The verification reads after the cluster has converged.
 #[derive(Default)]
 pub(crate) struct FinalReads {
     open: BTreeSet<usize>,
@@ -23,8 +23,8 @@ pub(crate) struct FinalReads {
 }
 
 impl World {
-    /// No acknowledged write is lost or hidden: of the nodes that answer reads of the shard, as decided, no quorum is
-    /// without it on its disks. A lost disk answers no reads.
+    /// Checks that no acknowledged write is lost or hidden: every quorum of the shard's readers, by the
+    /// committed record, must have it on disk. A lost disk serves no reads.
     pub(crate) fn check_shard(&mut self, shard: ShardId) {
         let record = self.raft.record(shard);
         let index = usize::from(shard.0);
@@ -49,7 +49,7 @@ impl World {
         }
     }
 
-    /// A node never acts under an older record than it did before.
+    /// Checks that a node never acts under an older record than it did before.
     pub(crate) fn act_under(&mut self, node: usize, shard: ShardId, epoch: Epoch) {
         let acted = &mut self.nodes[node].acted[usize::from(shard.0)];
         let before = *acted;
@@ -59,7 +59,7 @@ impl World {
         }
     }
 
-    /// A shard's record changes by one legal step at a time.
+    /// Checks that a shard's record changes by one legal step at a time.
     pub(crate) fn check_step(
         &mut self,
         shard: ShardId,
@@ -114,7 +114,7 @@ impl World {
         }
     }
 
-    /// Whether all moves are done, and then whether every member answers with all that was acknowledged.
+    /// Checks whether all moves are done, and then that every member returns all acknowledged samples.
     pub(crate) fn check_rest(&mut self) {
         let placement = Placement {
             cluster: ClusterId(Uuid::from_u128(7)),
@@ -131,7 +131,7 @@ impl World {
         let is_still = self.now > crate::world::HEAL_AT + 12 * crate::world::SECOND;
         if moving > 0 || !is_planned || self.misses_a_disk() || !is_still {
             if self.now > REST_BY && self.bug.is_some_and(|bug| bug != Bug::VotesAskedForOnce) {
-                // A planted bug must be seen in what is lost or hidden.
+                // An injected bug must show up as lost or hidden samples.
                 self.at_rest = true;
             } else if self.now > REST_BY {
                 self.fail(format!("{moving} moves go on and the plan is {plan:?}, long after all faults"));
@@ -153,7 +153,7 @@ impl World {
         }
     }
 
-    /// A last read has ended; a complete one was compared already.
+    /// Records the end of a final read. A complete one has already been verified.
     pub(crate) fn final_read_ended(&mut self, node: usize, is_complete: bool) {
         if is_complete {
             self.final_reads.open.remove(&node);

@@ -1,6 +1,6 @@
-//! Clients: they send samples to any node, send again what was not acknowledged, and read.
+//! Simulated clients, which write to any node, retry unacknowledged writes, and read.
 //!
-//! The history that the checks compare with is theirs: which sample was acknowledged when.
+//! They also keep the history that the checks use: which samples were acknowledged, and when.
 
 use saturn_model::ShardId;
 use saturn_ring::Epoch;
@@ -11,10 +11,10 @@ use crate::message::Sample;
 use crate::node::deletions::Deletions;
 use crate::world::{Event, HEAL_AT, MS, SECOND, World};
 
-/// Clients go on so long after the faults have ended.
+/// The time until which clients keep going, shortly after the faults have ended.
 pub(crate) const WRITE_UNTIL: u64 = HEAL_AT + 5 * SECOND;
 
-/// What one request carries.
+/// One write request.
 struct ClientWrite {
     samples: Vec<(ShardId, Sample)>,
     attempts: u32,
@@ -23,9 +23,9 @@ struct ClientWrite {
 /// All clients.
 pub(crate) struct Clients {
     writes: Vec<ClientWrite>,
-    /// By shard, the time of each sample, by the clock of the node that took it in first.
+    /// By shard, each sample's timestamp, from the clock of the node that first received it.
     pub(crate) times: Vec<Vec<i64>>,
-    /// By shard, the samples that were acknowledged, and that nobody has asked to delete.
+    /// By shard, the acknowledged samples that no client has requested to delete.
     pub(crate) acked: Vec<Bits>,
     pub(crate) deletions: Deletions,
 }
@@ -47,7 +47,7 @@ impl World {
         self.random.client.pick(&up).copied()
     }
 
-    /// By the clock of a node, in milliseconds.
+    /// Returns the time on a node's clock, in milliseconds.
     pub(crate) fn clock_ms(&self, node: usize) -> i64 {
         (self.now / MS) as i64 + self.nodes[node].clock_off_ms
     }
@@ -86,7 +86,7 @@ impl World {
         }
     }
 
-    /// No quorum: half of the clients send again.
+    /// Handles a write without a quorum. Half of the clients retry.
     pub(crate) fn client_failed(&mut self, write: usize) {
         let attempts = &mut self.clients.writes[write].attempts;
         *attempts += 1;
@@ -103,7 +103,7 @@ impl World {
         }
     }
 
-    /// A node has answered a write with success.
+    /// Records that a node has acknowledged a write.
     pub(crate) fn acked(
         &mut self,
         node: usize,

@@ -1,14 +1,16 @@
-//! A whole cluster simulated from one seed, to find out whether moves of shards lose or hide acknowledged writes.
+//! Deterministic simulation of a whole cluster, which checks that shard moves never lose or hide acknowledged
+//! writes.
 //!
-//! * Shipped code: records, fences, plans and the metadata of `ring`, and what its `Taking`, `Leaving`, `Comparing` and
-//!   `Shepherd` say that comes next; [`saturn_replication::PlacementHandle`],
-//!   [`saturn_replication::QuorumTracker`], [`saturn_replication::ReadProgress`]; in some seeds the gossip core.
-//! * Simulated here, after the node's own: the shells around them and the logs of the shards (`node/`), network,
-//!   disks and clocks (`world.rs`, `node.rs`).
-//! * `nemesis.rs`: what goes wrong. `checks.rs`: what must be true. `planted.rs`: bugs that must be found.
-//! * `marks.rs`: situations that a batch of seeds must have been in.
+//! - Production code: the records, fences, plans, metadata and state machines (moves, cleanup, repair, Raft
+//!   reconciler) of `ring`; [`saturn_replication::PlacementHandle`], [`saturn_replication::QuorumTracker`],
+//!   [`saturn_replication::ReadProgress`]; and gossip in some seeds.
+//! - Simulated: the drivers around that code and the shards' Raft logs (`node/`), and the network, disks and
+//!   clocks (`world.rs`, `node.rs`).
+//! - `nemesis.rs` injects faults, `invariants.rs` has the checks, and `injected_bugs.rs` lists bugs that must
+//!   be detected.
+//! - `coverage.rs` lists the situations that a batch of seeds must reach.
 //!
-//! `SATURN_SEED=n` runs one seed, with `SATURN_TRACE=1` it prints what happened; `SATURN_SEEDS=n` runs so many.
+//! `SATURN_SEED=n` runs one seed, and prints its trace with `SATURN_TRACE=1`. `SATURN_SEEDS=n` runs n seeds.
 
 mod batch;
 mod bits;

@@ -1,4 +1,4 @@
-//! Situations that a batch of seeds must have been in at least once, else it proves less than it seems to.
+//! Coverage marks: situations that a batch of seeds must reach at least once for its result to be meaningful.
 
 use std::fmt;
 
@@ -29,7 +29,7 @@ marks! {
     GossipSaysDown, GossipSaysUpAgain,
 }
 
-/// How often each was seen.
+/// The hit count of each mark.
 #[derive(Clone)]
 pub(crate) struct Marks(Vec<u64>);
 
@@ -58,7 +58,7 @@ impl Marks {
         self.0[mark as usize]
     }
 
-    /// Those never seen.
+    /// Returns the marks that were never hit.
     pub(crate) fn unseen(&self) -> Vec<Mark> {
         Mark::ALL.iter().copied().filter(|mark| self.count(*mark) == 0).collect()
     }

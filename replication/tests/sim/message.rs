@@ -1,4 +1,4 @@
-//! What nodes say to each other.
+//! Requests and responses between simulated nodes.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use crate::bits::Bits;
 /// A sample of a shard, by its number there.
 pub(crate) type Sample = usize;
 
-/// A call.
+/// A request to another node.
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
     /// Store samples.
@@ -27,9 +27,9 @@ pub(crate) enum Request {
         stream: Option<u64>,
         cursor: usize,
     },
-    /// All that a node has of a shard, to compare.
+    /// Return all of the node's samples of a shard, for comparison.
     Digest(ShardId, Epoch),
-    /// To whom is thought to lead the shard's group.
+    /// Propose a command to the presumed leader of the shard's group.
     Propose(ShardId, ShardCommand),
 }
 
@@ -49,7 +49,7 @@ impl Request {
     }
 }
 
-/// Why a replica did not serve.
+/// The reason why a replica rejected a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     Stale(ShardRecord),
@@ -57,14 +57,14 @@ pub(crate) enum Refusal {
     NotOwner,
 }
 
-/// An answer.
+/// A response from another node.
 #[derive(Clone, Debug)]
 pub(crate) enum Response {
-    /// Batch by batch.
+    /// One result per batch.
     Appended(Vec<Result<(), Refusal>>),
-    /// Shard by shard.
+    /// One result per shard.
     Selected(Vec<(ShardId, Result<Bits, Refusal>)>),
-    /// What was pushed is on the disk.
+    /// The pushed record or placement is on disk.
     Adopted,
     Placement(Rc<Placement>),
     Frame {
@@ -77,7 +77,7 @@ pub(crate) enum Response {
     Refused,
 }
 
-/// What became of a proposal.
+/// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Proposed {
     Decided,

@@ -1,8 +1,8 @@
-//! What goes wrong, and what the operator does: crashes, cuts, lost disks, clocks that jump; nodes that join, drain,
-//! are replaced and forgotten. And the end of all that.
+//! Fault injection and operator actions: crashes, partitions, lost disks and clock jumps; nodes that join,
+//! drain, are replaced and are removed.
 //!
-//! The budget: at most one disk is lost at a time, until the shards have other nodes for it; with a single replica
-//! none is.
+//! At most one disk is lost at a time, until its shards have moved to other nodes. With a single replica, no
+//! disk is lost.
 
 use saturn_model::ShardId;
 use saturn_ring::{ClusterId, MemberChange, MemberStatus, NodeId, Placement, PlacementMember, Zone};
@@ -12,9 +12,9 @@ use crate::marks::Mark;
 use crate::node::{Node, generation, node_id};
 use crate::world::{Event, HEAL_AT, MS, Micros, SECOND, World, index_of};
 
-/// Nodes that there ever are.
+/// Maximum number of nodes in a run, including removed ones.
 const NODES_MAX: usize = 16;
-/// Time between two looks whether all has come to rest.
+/// Interval between convergence checks.
 const LOOK_EVERY: Micros = 500 * MS;
 
 enum Fault {
@@ -33,7 +33,7 @@ fn zone(number: usize) -> Zone {
 }
 
 impl World {
-    /// The first nodes, their shards, and the first events.
+    /// Creates the initial nodes and their shards, and schedules the first events.
     pub(crate) fn form(&mut self) {
         let member = |index: usize| {
             PlacementMember::new(node_id(index), generation(index), zone(index % self.params.zones))
@@ -133,7 +133,7 @@ impl World {
         self.cut_for(pairs, lasts);
     }
 
-    /// One direction of one pair, or all that a node says, or all that it hears.
+    /// Cuts one direction of one link, or all outgoing or all incoming messages of a node.
     fn cut_one_way(&mut self, node: usize, lasts: Micros) {
         let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != node).collect();
         let pairs: Vec<(usize, usize)> = match self.random.nemesis.range(0, 2) {
@@ -183,7 +183,7 @@ impl World {
         self.schedule(delay, Event::Replace(node));
     }
 
-    /// A new node, with what some other one knows.
+    /// Adds a node, which starts with the placement of an existing one.
     fn join(&mut self, zone: Zone) -> Option<usize> {
         let up = self.up_nodes();
         let teacher = self.random.nemesis.pick(&up).copied()?;
@@ -271,7 +271,7 @@ impl World {
         }
     }
 
-    /// The faults end: from now on the cluster must come to rest.
+    /// Ends all faults. From now on the cluster must converge.
     pub(crate) fn heal(&mut self) {
         self.healed = true;
         self.remark(|| "all faults end".into());

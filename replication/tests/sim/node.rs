@@ -1,5 +1,5 @@
-//! A simulated node: what is on its disk, what a crash takes, and its timers. Its modules simulate what `cluster/` does
-//! around the shipped steps.
+//! A simulated node: its durable state, its volatile state, and its timers. The submodules simulate the
+//! drivers that `cluster/` has around the production state machines.
 
 pub(crate) mod coordinator;
 pub(crate) mod deletions;
@@ -31,20 +31,20 @@ use crate::node::view::View;
 use crate::planted::Bug;
 use crate::world::{CallId, Event, MS, Micros, World};
 
-/// Time between two looks for moves to this node.
+/// Interval between checks for moves to this node.
 pub(crate) const LOOK_EVERY: Micros = 250 * MS;
-/// Time between two looks of who leads the member list.
+/// Interval between rebalancing passes of the member list's leader.
 pub(crate) const REBALANCE_EVERY: Micros = 500 * MS;
-/// Time between two looks at a node's groups.
+/// Interval between reconciliation passes over a node's Raft groups.
 const GROUPS_EVERY: Micros = 500 * MS;
 /// Time between two rounds in which a node compares its shards with the others.
 const REPAIR_EVERY: Micros = 8_000 * MS;
 /// Time between two comparisons of the placement with some other node.
 pub(crate) const COMPARE_EVERY: Micros = 3_000 * MS;
-/// How long one of the nodes' own calls may take.
+/// Timeout of calls between nodes.
 pub(crate) const CALL_LIMIT: Micros = 2_000 * MS;
 
-/// What goes on when a call has been answered, or not in time.
+/// The continuation to run when a call returns or times out.
 #[derive(Clone, Debug)]
 pub(crate) enum Then {
     Append { write: u64, items: Vec<Item> },
@@ -67,7 +67,7 @@ pub(crate) struct Item {
     pub(crate) pushed: bool,
 }
 
-/// What a node does later.
+/// A scheduled action of a node.
 #[derive(Clone, Debug)]
 pub(crate) enum Timer {
     CallLimit(CallId),
@@ -103,7 +103,7 @@ pub(crate) enum Timer {
     Repair,
 }
 
-/// See the module's description.
+/// The state of one simulated node.
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) zone: Zone,
@@ -116,19 +116,19 @@ pub(crate) struct Node {
     pub(crate) clock_off_ms: i64,
     disk: Arc<Mutex<Placement>>,
     pub(crate) placement: PlacementHandle,
-    /// Of each shard, the samples on its disk.
+    /// By shard, the samples on its disk.
     pub(crate) durable: Vec<Bits>,
-    /// Of each shard, the samples that it answers with.
+    /// By shard, the samples that its reads return.
     pub(crate) visible: Vec<Bits>,
-    /// Of each shard, the last deletion that it has done, on its disk.
+    /// By shard, the last deletion that it has durably applied.
     pub(crate) deleted: Vec<Epoch>,
-    /// How it deletes.
+    /// The injected bug and the coverage marks of its deletion code.
     pub(crate) deleting: Deleting,
-    /// Shards whose deletions it has forgotten.
+    /// Shards for which it is dropping settled deletions from the record.
     pub(crate) forgetting: BTreeSet<ShardId>,
     /// The highest epochs that it acted under, for the check.
     pub(crate) acted: Vec<Epoch>,
-    /// Numbers of what it starts.
+    /// The last id that it gave to an operation.
     pub(crate) serial: u64,
     pub(crate) admitted: BTreeMap<u64, Admitted>,
     pub(crate) settling: Vec<Settling>,
@@ -143,7 +143,7 @@ pub(crate) struct Node {
     pub(crate) cleaning: Option<Cleaning>,
     pub(crate) repairs: BTreeMap<ShardId, Repair>,
     pub(crate) shepherd: Shepherd,
-    /// Groups whose votes it has asked for.
+    /// The groups in which it has campaigned.
     pub(crate) has_asked: BTreeSet<ShardId>,
     pub(crate) view: View,
 }
@@ -157,7 +157,7 @@ fn open(disk: &Arc<Mutex<Placement>>) -> PlacementHandle {
     })
 }
 
-/// The life of a node's disk: there is one for each node ever.
+/// Returns the generation of a node's disk. Each node has only one.
 pub(crate) fn generation(node: usize) -> Generation {
     Generation(Uuid::from_u128(node as u128 + 1))
 }
@@ -214,13 +214,13 @@ impl Node {
         self.placement.load().shards[usize::from(shard.0)].clone()
     }
 
-    /// Takes a newer record over, on the disk first.
+    /// Adopts a newer record, durably first.
     pub(crate) fn adopt(&mut self, shard: ShardId, record: ShardRecord) {
         self.placement.adopt(shard, record).expect("a decided record is valid");
         self.delete_overdue();
     }
 
-    /// The same for a placement.
+    /// Adopts a newer placement, durably first.
     pub(crate) fn adopt_placement(&mut self, theirs: &Placement) {
         self.placement.adopt_placement(theirs).expect("a placement of this cluster is valid");
         if self.deleting.bug == Some(Bug::DeletionMissed) {
@@ -235,7 +235,7 @@ impl Node {
         self.durable[usize::from(shard.0)].insert(sample);
     }
 
-    /// What a crash takes.
+    /// Discards the state that a crash loses.
     fn forget(&mut self) {
         self.admitted.clear();
         self.settling.clear();
@@ -316,7 +316,7 @@ impl World {
         self.forget_leaders(index);
     }
 
-    /// What a timer brings.
+    /// Runs the action of a timer.
     pub(crate) fn fire(&mut self, node: usize, timer: Timer) {
         match timer {
             Timer::CallLimit(call) => {
@@ -377,7 +377,7 @@ impl World {
         }
     }
 
-    /// A call is over: with an answer, or without.
+    /// Runs the continuation of a call that has returned or timed out.
     pub(crate) fn resume(&mut self, node: usize, call: CallId, response: Option<Response>) {
         let Some((peer, then)) = self.nodes[node].calls.remove(&call) else { return };
         match then {
@@ -400,7 +400,7 @@ impl World {
         }
     }
 
-    /// Lets a node hear of what was decided.
+    /// Delivers a committed change to a node after a random delay.
     pub(crate) fn deliver_decision(&mut self, node: usize, timer: Timer) {
         if self.nodes[node].up {
             let longest = if self.healed { 1_000 * MS } else { self.params.apply_max };

@@ -1,34 +1,35 @@
-//! Bugs that the simulated shells can have, to show that the simulator finds them. The cores are the shipped ones.
+//! Bugs that can be injected into the simulated drivers, to show that the simulator detects them. The
+//! production state machines are unchanged.
 
-/// What is done wrong.
+/// An injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
-    /// A replica answers reads of past epochs.
+    /// A replica serves reads of past epochs.
     SkippedFence,
-    /// A move goes on although nobody was told the record.
+    /// A move continues although no node has received the record.
     SkippedBarrier,
-    /// Activation and the last step are decided at once.
+    /// Activation and the last step are committed together.
     TwoStepMove,
     /// Any two of the four nodes acknowledge a write.
     AnyTwoOfFour,
-    /// The new node takes what one node of the shard has, whatever record that holds.
+    /// The target copies from one node of the shard, regardless of that node's record.
     UnfencedSource,
-    /// A replica stores what was written under past epochs.
+    /// A replica stores writes of past epochs.
     StaleEpochAccepted,
-    /// A source gives out what it has while appends of the past epoch are under way.
+    /// A source sends its data while appends of the past epoch are in flight.
     UnsettledSource,
-    /// A replica acknowledges what is not on its disk.
+    /// A replica acknowledges samples that are not on its disk.
     AckBeforeSync,
-    /// A copy is deleted by a record from before the comparison.
+    /// A copy is deleted without checking that the record is unchanged since the comparison.
     DropWithoutLook,
     /// A read that took long counts although the record has changed meanwhile.
     ReadWithoutSecondLook,
-    /// A node that was handed the whole placement adopts it without deleting.
+    /// A node that receives a whole placement adopts it without applying its deletions.
     DeletionMissed,
-    /// A node deletes while appends that it let in before are under way.
+    /// A node deletes while previously admitted appends are in flight.
     UnsettledDeletion,
-    /// A node takes what it lacks although the shard's record has changed since it asked.
+    /// A node copies missing samples although the shard's record has changed since its request.
     RepairWithoutLook,
-    /// A voter that was not elected does not ask again.
+    /// A voter that lost an election does not campaign again.
     VotesAskedForOnce,
 }

@@ -1,5 +1,5 @@
-//! Randomness from one seed: a stream for each part of the simulator, so that one more draw in one part does not
-//! change what the others draw. And what is drawn first: the conditions of the run.
+//! Seeded randomness, and the run parameters drawn from it. Each part of the simulator has its own stream, so
+//! that an extra draw in one part does not change the others.
 
 use crate::world::Micros;
 
@@ -38,7 +38,7 @@ impl Random {
         self.next() % 100 < percent
     }
 
-    /// From `from` to `to`, small ones as likely as large ones.
+    /// Returns a number from `from` to `to`, distributed log-uniformly.
     pub(crate) fn scale(&mut self, from: u64, to: u64) -> u64 {
         let (low, high) = ((from.max(1)).ilog2(), to.max(1).ilog2());
         let top = self.range(u64::from(low), u64::from(high));
@@ -51,8 +51,8 @@ impl Random {
     }
 }
 
-/// The conditions of a run. Each feature is off in a good part of the seeds: some flaws only show where others
-/// are not in the way.
+/// The parameters of a run. Each feature is off in many seeds, because some bugs show only in the absence of
+/// other faults.
 #[derive(Clone, Debug)]
 pub(crate) struct Params {
     pub(crate) nodes: usize,
@@ -90,11 +90,11 @@ pub(crate) struct Params {
     pub(crate) fault_every: Micros,
     /// Mean time between two changes of the member list.
     pub(crate) change_every: Micros,
-    /// After how long at most a node hears of a decision.
+    /// Maximum delay until a node applies a committed change.
     pub(crate) apply_max: Micros,
-    /// After how long a move goes on without its target.
+    /// How long a move's target may be down before the move continues without it.
     pub(crate) gone_after: Micros,
-    /// Time between two looks for copies that are not needed any more.
+    /// Interval between cleanup passes.
     pub(crate) clean_every: Micros,
     /// Mean time between two deletions, if there are any.
     pub(crate) delete_every: Option<Micros>,
@@ -148,7 +148,7 @@ impl Params {
             clean_every: random.scale(300 * MS, 15_000 * MS),
             delete_every: deletes.then_some(delete_every),
         };
-        // Moves that come and go as fast as they can, which leaves the rarest gaps open.
+        // Moves start and end as fast as possible, which exposes the rarest races.
         if random.percent(25) {
             params.loss_percent = 0;
             params.membership = true;

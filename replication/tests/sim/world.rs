@@ -1,7 +1,7 @@
-//! The simulated world: one queue of events in virtual time, the network, and who can reach whom.
+//! The simulation core: an event queue in virtual time, and the network with its partitions.
 //!
-//! Nothing here knows what a shard is for. A run is a function of its seed: the trace hash covers every event and
-//! every action, and two runs of a seed must have the same.
+//! This module knows nothing about shards. A run is a function of its seed: the trace hash covers every event
+//! and every action, and two runs of a seed must have the same hash.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -27,16 +27,16 @@ pub(crate) type CallId = u64;
 
 /// When faults and changes end.
 pub(crate) const HEAL_AT: Micros = 45 * SECOND;
-/// What every run lasts at least.
+/// Minimum duration of a run.
 pub(crate) const END_AT: Micros = 60 * SECOND;
-/// By when all must have come to rest.
+/// The deadline for the cluster to converge.
 pub(crate) const REST_BY: Micros = HEAL_AT + 120 * SECOND;
 /// How long messages of a slow node take at most.
 const SLOW_MAX: Micros = 1_500 * MS;
 /// More events than any run has: a run that does not end is a failure.
 const EVENTS_MAX: u64 = 5_000_000;
 
-/// Something that happens.
+/// A scheduled event.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     Request {
@@ -55,14 +55,14 @@ pub(crate) enum Event {
         to: usize,
         bytes: Vec<u8>,
     },
-    /// Of this life of a node: a restart forgets it.
+    /// A timer of one boot of a node. A restart cancels it.
     Timer {
         node: usize,
         boot: u64,
         timer: Timer,
     },
     Commit(Box<Commit>),
-    /// A client sends something.
+    /// A client sends a write.
     Write,
     Read,
     Retry(usize),
@@ -72,9 +72,9 @@ pub(crate) enum Event {
     Restart(usize),
     Replace(usize),
     Heal,
-    /// A cut ends.
+    /// A network partition ends.
     Mend(Vec<(usize, usize)>),
-    /// Looks whether all has come to rest.
+    /// Checks whether the cluster has converged.
     Look,
 }
 
@@ -90,15 +90,15 @@ pub(crate) struct Streams {
     pub(crate) deletion: Random,
 }
 
-/// See the module's description.
+/// The whole state of one simulation run.
 pub(crate) struct World {
     pub(crate) params: Params,
     pub(crate) bug: Option<Bug>,
     pub(crate) now: Micros,
-    /// When, in which order what is due at once, and where the event is.
+    /// Due time, sequence number as a tie-breaker, and index into `pending`.
     queue: BinaryHeap<Reverse<(Micros, u64, usize)>>,
     scheduled: u64,
-    /// The events of the queue, and places that are free.
+    /// The queued events. `free` lists the unused indexes.
     pending: Vec<Option<Event>>,
     free: Vec<usize>,
     pub(crate) random: Streams,
@@ -116,11 +116,11 @@ pub(crate) struct World {
     pub(crate) healed: bool,
     pub(crate) at_rest: bool,
     pub(crate) final_reads: FinalReads,
-    /// The first thing that was wrong: the run ends with it.
+    /// The first violation, which ends the run.
     pub(crate) violation: Option<String>,
     pub(crate) hash: u64,
     pub(crate) events: u64,
-    /// What happened, if somebody wants to read it.
+    /// The trace, if tracing is enabled.
     pub(crate) trace: Option<Vec<String>>,
 }
 
@@ -264,13 +264,13 @@ impl World {
         self.queue.push(Reverse((self.now + delay, self.scheduled, place)));
     }
 
-    /// For this life of a node.
+    /// Schedules a timer for the current boot of a node.
     pub(crate) fn timer(&mut self, node: usize, delay: Micros, timer: Timer) {
         let boot = self.nodes[node].boot;
         self.schedule(delay, Event::Timer { node, boot, timer });
     }
 
-    /// Puts something into the trace.
+    /// Adds an action to the trace and its hash.
     pub(crate) fn note(&mut self, node: usize, what: &str, a: u64, b: u64) {
         let what_hash =
             what.bytes().fold(0_u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(u64::from(byte)));
@@ -281,7 +281,7 @@ impl World {
         }
     }
 
-    /// Puts text into the trace, which nobody has to make if nobody reads it.
+    /// Adds a message to the trace. The message is built only if tracing is enabled.
     pub(crate) fn remark(&mut self, text: impl FnOnce() -> String) {
         let now = self.now;
         if let Some(trace) = &mut self.trace {
@@ -307,17 +307,17 @@ impl World {
         index_of(id)
     }
 
-    /// Whether a message from one node arrives at another, but for bad luck.
+    /// Returns whether messages from one node reach another, apart from random loss.
     pub(crate) fn reaches(&self, from: usize, to: usize) -> bool {
         self.nodes[to].up && (from == to || !self.cut.contains(&(from, to)))
     }
 
-    /// Whether two nodes hear each other.
+    /// Returns whether two nodes can reach each other in both directions.
     pub(crate) fn converse(&self, a: usize, b: usize) -> bool {
         self.nodes[a].up && self.reaches(a, b) && self.reaches(b, a)
     }
 
-    /// Sends something, which arrives later, never, or twice.
+    /// Sends a message, which may be delayed, lost or duplicated.
     fn transmit(&mut self, from: usize, to: usize, event: Event) {
         if from == to {
             let delay = self.random.network.range(5, 50);
@@ -347,7 +347,7 @@ impl World {
         }
     }
 
-    /// Calls another node, or this one. What becomes of it goes to [`World::resume`].
+    /// Calls another node, or this one. The response or the timeout goes to [`World::resume`].
     pub(crate) fn call(&mut self, from: usize, to: usize, request: Request, then: Then, limit: Micros) {
         self.calls += 1;
         let call = self.calls;
@@ -357,7 +357,7 @@ impl World {
         self.transmit(from, to, Event::Request { from, to, call, request });
     }
 
-    /// Calls another node, whatever becomes of it.
+    /// Sends a request and ignores its response.
     pub(crate) fn tell(&mut self, from: usize, to: usize, request: Request) {
         self.calls += 1;
         let call = self.calls;

@@ -1,5 +1,6 @@
-//! A simulated node as the coordinator of writes and reads: what `replication/src/write.rs` and `read.rs` do around
-//! the cores [`QuorumTracker`] and [`ReadProgress`], with calls and timers in place of tasks.
+//! The simulated coordinator. It drives [`QuorumTracker`] and [`ReadProgress`] like
+//! `replication/src/write.rs` and `replication/src/reads/scatter_gather.rs`, with calls and timers in place
+//! of tasks.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,21 +23,21 @@ const HEDGE_AFTER: Micros = SECOND;
 
 /// A write under way.
 pub(crate) struct WriteOp {
-    /// The client's number of it.
+    /// The write's index in the client history.
     pub(crate) client: usize,
     samples: Vec<(ShardId, Sample)>,
     tracker: QuorumTracker,
     restarts: Vec<u8>,
-    /// Who has stored, for the bug that counts nodes instead of slots.
+    /// The nodes that have stored each batch, for the bug that counts nodes instead of slots.
     stored: Vec<Vec<NodeId>>,
 }
 
 /// A read under way, of all shards.
 pub(crate) struct ReadOp {
     progress: ReadProgress<(ShardId, Bits)>,
-    /// What was acknowledged before it began.
+    /// The samples that were acknowledged before the read began.
     before: Vec<Bits>,
-    /// What was deleted before it began.
+    /// The samples that were deleted before the read began.
     gone: Vec<Bits>,
     pub(crate) is_final: bool,
 }
@@ -186,7 +187,7 @@ impl World {
         }
     }
 
-    /// The write is answered without a quorum: nobody knows what became of it.
+    /// Fails a write without a quorum. It is unknown whether its samples were stored.
     pub(crate) fn end_write(&mut self, node: usize, write: u64) {
         if let Some(op) = self.nodes[node].writes.remove(&write) {
             self.see(Mark::WriteWithoutQuorum);
@@ -319,7 +320,8 @@ impl World {
         self.read_on(node, read);
     }
 
-    /// The read is answered: what it says that it covers must be all that was acknowledged before it.
+    /// Finishes a read, and checks that each shard that it reports complete has all previously acknowledged
+    /// samples.
     pub(crate) fn end_read(&mut self, node: usize, read: u64) {
         let Some(ReadOp { progress, before, gone, is_final }) = self.nodes[node].reads.remove(&read) else {
             return;
@@ -336,7 +338,7 @@ impl World {
             if is_missing {
                 continue;
             }
-            // What somebody has asked to delete meanwhile may be there or not.
+            // Samples with a concurrent deletion may or may not be present.
             if let Some(sample) =
                 acked.first_missing_in(&[&found[index], &self.clients.deletions.asked[index]])
             {

@@ -1,5 +1,6 @@
-//! Deletions: clients delete what they have written. What is deleted must not come back, whoever was away meanwhile, and
-//! what is not must stay. After `cluster/src/shards/deletions.rs` and `settle` of `cluster/src/metadata/shepherd.rs`.
+//! Simulated deletions, modelled on `cluster/src/shards/deletions.rs` and
+//! `cluster/src/metadata/reconciler.rs`. Deleted samples must not come back, even if nodes were offline, and
+//! all other samples must stay.
 
 use std::collections::BTreeSet;
 
@@ -16,22 +17,22 @@ use crate::node::raft::After;
 use crate::planted::Bug;
 use crate::world::{Event, World};
 
-/// What clients have asked to delete.
+/// The history of the clients' deletions.
 pub(crate) struct Deletions {
-    /// By shard, what may be deleted or not: somebody has asked for it.
+    /// By shard, the samples with a requested deletion. They may or may not be deleted.
     pub(crate) asked: Vec<Bits>,
-    /// By shard, what is deleted, and must not be seen again.
+    /// By shard, the samples that are deleted and must not be read again.
     pub(crate) gone: Vec<Bits>,
-    /// Of each deletion, its shard and the samples that were acknowledged before it was asked for. Writes of all others
-    /// may still be under way, and bring them later.
+    /// For each deletion, its shard and the samples that were acknowledged before it was requested. Writes of
+    /// other samples may still be in flight and add them later.
     sure: Vec<(ShardId, Bits)>,
 }
 
-/// How a node deletes.
+/// The injected bug and the coverage marks of a node's deletion code.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deleting {
     pub(crate) bug: Option<Bug>,
-    /// What happened, until the world takes it.
+    /// Coverage marks that the simulation has not collected yet.
     pub(crate) marks: Vec<Mark>,
 }
 
@@ -46,7 +47,7 @@ fn samples_of(selection: &Selection) -> std::ops::RangeInclusive<usize> {
 }
 
 impl Node {
-    /// Does the deletions of records that it has just adopted. Appends that were let in before are waited for.
+    /// Applies the deletions of newly adopted records, after the appends that were admitted earlier.
     pub(crate) fn delete_overdue(&mut self) {
         let placement = self.placement.load();
         for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
@@ -120,7 +121,7 @@ impl World {
         self.propose_command(node, shard, command, After::Delete { shard, deletion });
     }
 
-    /// The shard's nodes must know it.
+    /// Pushes a committed deletion to the shard's nodes.
     pub(crate) fn deletion_decided(&mut self, node: usize, shard: ShardId, deletion: usize) {
         let record = self.raft.record(shard).clone();
         if record.moving.is_some() {
@@ -130,7 +131,7 @@ impl World {
         self.fence_nodes(node, shard, record, Purpose::Delete(deletion));
     }
 
-    /// Enough nodes know it, or it is as if nobody had asked.
+    /// Acknowledges the deletion if enough nodes have its record. Otherwise it gives no guarantee.
     pub(crate) fn deletion_spread(
         &mut self,
         deletion: usize,
@@ -146,7 +147,7 @@ impl World {
         gone[usize::from(shard.0)].union(samples);
     }
 
-    /// Has deletions forgotten that all nodes of a shard which this one leads have done.
+    /// For the shards that this node leads, drops the deletions that all replicas have applied.
     pub(crate) fn forget_deletions(&mut self, node: usize) {
         let placement = self.nodes[node].placement.load();
         for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
@@ -172,10 +173,10 @@ impl World {
         self.propose(node, shard, record.epoch, RecordStep::Settle { known }, after);
     }
 
-    /// A deletion, or that it is forgotten, changes nothing else.
+    /// Checks that adding or settling a deletion changes nothing else in the record.
     pub(crate) fn check_deletion(&mut self, shard: ShardId, before: &ShardRecord, after: &ShardRecord) {
         if before == after {
-            return; // Asked for again.
+            return; // A retry of the same deletion.
         }
         let same = (&before.slots, &before.moving) == (&after.slots, &after.moving);
         let forgets_none = after.deletions.len() > before.deletions.len() && after.settled == before.settled;

@@ -1,5 +1,5 @@
-//! Shards that come to a simulated node, and copies that it does not need any more. What comes next, the shipped `Taking`
-//! and `Leaving` say, as to `cluster/src/shards/moves.rs`.
+//! Simulated shard moves and cleanup of old copies. It drives the production state machines like
+//! `cluster/src/shards/moves.rs`.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -16,37 +16,37 @@ use crate::world::{MS, Micros, SECOND, World};
 
 const PAUSE_MIN: Micros = 500 * MS;
 const PAUSE_MAX: Micros = 5 * SECOND;
-/// Attempts in a row that bring nothing, after which a pull gives up.
+/// Number of consecutive attempts without progress after which a transfer gives up.
 const ATTEMPTS_MAX: u32 = 8;
 /// Samples of windows of this length are compared once the window is over.
 const WINDOW_MS: i64 = 10_000;
 
 /// A shard on its way to this node.
 pub(crate) struct Mover {
-    /// Of the step under way: what comes for another one is too late.
+    /// The id of the current step. Responses for other steps are stale.
     serial: u64,
     pause: Micros,
     taking: Taking,
-    /// Whom the bug of an unfenced source fetches from instead.
+    /// The node to fetch from instead, if the bug of an unfenced source is injected.
     wrong_source: Option<usize>,
     stream: Option<u64>,
     cursor: usize,
     attempts: u32,
 }
 
-/// What the fence is for.
+/// The reason for fencing a shard's nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     Move(u64),
     /// To finish a move without its target.
     FinishWithout,
-    /// To say that something is deleted.
+    /// To acknowledge a deletion.
     Delete(usize),
-    /// To forget deletions.
+    /// To drop settled deletions from the record.
     Settle,
 }
 
-/// A record that the shard's nodes are made to know.
+/// An ongoing push of a record to the shard's nodes.
 pub(crate) struct FenceJob {
     shard: ShardId,
     record: ShardRecord,
@@ -55,7 +55,7 @@ pub(crate) struct FenceJob {
     purpose: Purpose,
 }
 
-/// A look for copies that can go.
+/// A cleanup pass over the copies that may be deleted.
 pub(crate) struct Cleaning {
     serial: u64,
     queue: VecDeque<(ShardId, Epoch, Leaving<Bits>)>,
@@ -73,7 +73,7 @@ impl World {
         }
     }
 
-    /// The step that the record asks for, if the shard is still coming here.
+    /// Starts the step that the record requires, if the shard is still moving to this node.
     fn begin_step(&mut self, node: usize, shard: ShardId, pause: Micros) {
         let record = self.nodes[node].record(shard);
         let Some(taking) = Taking::new(&self.id(node), record.clone()) else {
@@ -95,7 +95,7 @@ impl World {
         }
     }
 
-    /// The step failed, and will be tried again.
+    /// Schedules a retry of a failed step.
     fn pause(&mut self, node: usize, shard: ShardId) {
         let Some(mover) = self.nodes[node].movers.get_mut(&shard) else { return };
         let (pause, serial) = (mover.pause, mover.serial);
@@ -104,7 +104,8 @@ impl World {
         self.timer(node, pause, Timer::MoveOn(shard, serial));
     }
 
-    /// Makes the nodes of a shard's slots know its record; the new one of a moving slot as well, if it is about deletions.
+    /// Pushes a record to the nodes of the shard's slots. For deletions, the target of a move receives it
+    /// too.
     pub(crate) fn fence_nodes(&mut self, node: usize, shard: ShardId, record: ShardRecord, purpose: Purpose) {
         let job = self.nodes[node].next_serial();
         let mut fence = FenceJob { shard, record: record.clone(), open: 0, fenced: BTreeSet::new(), purpose };
@@ -172,7 +173,7 @@ impl World {
         self.go_on(node, shard);
     }
 
-    /// The next part, or the next source, or all is here.
+    /// Requests the next frame, continues with the next source, or finishes the transfer.
     fn go_on(&mut self, node: usize, shard: ShardId) {
         let Some(mover) = self.nodes[node].movers.get(&shard) else { return };
         let (serial, record) = (mover.serial, mover.taking.record().clone());
@@ -232,7 +233,7 @@ impl World {
         }
     }
 
-    /// A step of the move was decided, or was not.
+    /// Handles the outcome of a proposed move step.
     pub(crate) fn step_decided(
         &mut self,
         node: usize,
@@ -254,7 +255,7 @@ impl World {
         self.begin_step(node, shard, PAUSE_MIN);
     }
 
-    /// Looks for copies of shards that are others' now.
+    /// Starts a cleanup pass over the copies of shards that have moved away.
     pub(crate) fn clean(&mut self, node: usize) {
         if self.nodes[node].cleaning.is_some() {
             return;
@@ -270,7 +271,7 @@ impl World {
         self.clean_first(node);
     }
 
-    /// The first shard of the queue that this node has anything of.
+    /// Continues with the first queued shard of which this node has data.
     fn clean_first(&mut self, node: usize) {
         let serial = self.nodes[node].next_serial();
         let state = &mut self.nodes[node];
@@ -325,7 +326,8 @@ impl World {
         self.compare_next(node);
     }
 
-    /// Deletes what this node has of a shard, if the record is still the one that was compared under.
+    /// Deletes this node's copy of a shard, if the record is still the one under which the owners were
+    /// compared.
     pub(crate) fn drop_copy(&mut self, node: usize, shard: ShardId, epoch: Epoch) {
         let index = usize::from(shard.0);
         let is_at = self.nodes[node].placement.while_at(&[(shard, epoch)], |still| !still.is_empty());

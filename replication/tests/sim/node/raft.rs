@@ -1,8 +1,9 @@
-//! The decisions: for each shard a log that all agree on, applied to the real `ShardMeta`. Its leader may be lost with
-//! a proposal under way, which then is decided or not, and nobody is told; nodes apply late, or never in this life.
+//! Simulated Raft: one agreed log per shard, applied to the real `ShardMeta`. A leader may be lost with a
+//! proposal in flight, which may or may not commit without a response. Nodes apply entries late, or not
+//! before their next restart.
 //!
-//! Who asks for votes when, the shipped [`Shepherd`] says, by what each node knows. The log is taken to be linearizable, and
-//! a vote to be won by whoever reaches a majority: that is Raft's own affair.
+//! The production reconciler decides which node campaigns when, from each node's own view. The log is assumed
+//! to be linearizable, and a candidate that reaches a majority wins, because Raft itself guarantees that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,18 +25,18 @@ const LOOK_AGAIN: Micros = 250 * MS;
 #[derive(Default)]
 pub(crate) struct Raft {
     groups: Vec<Group>,
-    /// Who leads the member list, and who still thinks so.
+    /// The leader of the member list, and former leaders that have not noticed their replacement.
     pub(crate) cluster_leaders: Vec<usize>,
 }
 
 struct Group {
     meta: ShardMeta,
     leader: Option<usize>,
-    /// Whom nodes take for the leader.
+    /// For each node, the leader that it knows.
     known: BTreeMap<usize, usize>,
 }
 
-/// A proposal that its leader has taken.
+/// A proposal that its leader has accepted.
 #[derive(Clone, Debug)]
 pub(crate) struct Commit {
     shard: ShardId,
@@ -44,7 +45,7 @@ pub(crate) struct Commit {
     reply: (usize, CallId),
 }
 
-/// What goes on when a step was decided, or was not.
+/// The continuation to run when a proposal has committed or failed.
 #[derive(Clone, Debug)]
 pub(crate) enum After {
     Move { shard: ShardId, serial: u64, next: ShardRecord },
@@ -71,7 +72,7 @@ impl Raft {
         self.groups = records.iter().map(found).collect();
     }
 
-    /// The record of a shard, as decided.
+    /// Returns the committed record of a shard.
     pub(crate) fn record(&self, shard: ShardId) -> &ShardRecord {
         self.groups[usize::from(shard.0)].meta.record.as_ref().expect("every group is founded")
     }
@@ -82,7 +83,7 @@ impl Raft {
 }
 
 impl World {
-    /// Whether a node has the votes of most of them.
+    /// Returns whether a node can reach a majority of `voters`.
     pub(crate) fn has_majority(&self, node: usize, voters: &[usize]) -> bool {
         let votes = voters.iter().filter(|voter| self.converse(node, **voter)).count();
         votes > voters.len() / 2
@@ -95,7 +96,7 @@ impl World {
         leader.filter(|leader| voters.contains(leader) && self.has_majority(*leader, &voters))
     }
 
-    /// What a node does about its groups, again and again.
+    /// Runs one reconciliation pass over a node's groups.
     pub(crate) fn look_at_groups(&mut self, node: usize) {
         for shard in (0..self.params.shards).map(ShardId) {
             let voters = self.raft.record(shard).voters();
@@ -106,7 +107,7 @@ impl World {
             let group = &self.raft.groups[usize::from(shard.0)];
             let leader = group.known.get(&node).copied();
             let leads = leader == Some(node);
-            // Who was elected meanwhile does not confirm what a former leader sends.
+            // A newly elected leader does not acknowledge entries from a former leader.
             let is_deposed = leads && group.leader != Some(node);
             let lagging = if is_deposed { voters.clone() } else { BTreeSet::new() };
             let hands_over = leader.is_some_and(|leader| !voters.contains(&leader));
@@ -128,7 +129,7 @@ impl World {
         }
     }
 
-    /// The other voters have told who leads.
+    /// Updates a node's view of the leader from the other voters.
     fn follow_leader(&mut self, node: usize, shard: ShardId) {
         let group = &mut self.raft.groups[usize::from(shard.0)];
         match group.leader {
@@ -158,16 +159,16 @@ impl World {
         }
     }
 
-    /// A node hears of a leader.
+    /// Informs a node of an elected leader.
     pub(crate) fn led(&mut self, node: usize, shard: ShardId, leader: usize) {
         let group = &mut self.raft.groups[usize::from(shard.0)];
-        // Who was elected later is not forgotten for who was before.
+        // A notice about an earlier leader must not replace a later one.
         if group.leader == Some(leader) {
             group.known.insert(node, leader);
         }
     }
 
-    /// A node that stops leads nothing, and knows of no leader when it is back.
+    /// Removes a stopped node's leaderships and its knowledge of leaders.
     pub(crate) fn forget_leaders(&mut self, node: usize) {
         for group in &mut self.raft.groups {
             group.known.remove(&node);
@@ -183,7 +184,7 @@ impl World {
         }
     }
 
-    /// Has a step decided that follows the record of an epoch.
+    /// Proposes a step for the record with this epoch.
     pub(crate) fn propose(
         &mut self,
         node: usize,
@@ -226,7 +227,7 @@ impl World {
         }
     }
 
-    /// A proposal arrives at whom the proposer thinks to lead.
+    /// Handles a proposal on the presumed leader.
     pub(crate) fn lead_proposal(
         &mut self,
         node: usize,
@@ -243,7 +244,7 @@ impl World {
         self.schedule(round_trip + sync, Event::Commit(Box::new(commit)));
     }
 
-    /// A proposal is decided, unless its leader was lost before the others had it.
+    /// Commits a proposal, unless its leader was lost before the followers had it.
     pub(crate) fn commit(&mut self, Commit { shard, command, leader, reply }: Commit) {
         let leads = self.leader(shard) == Some(leader);
         let is_bad_luck = self.params.leader_loss && !self.healed && self.random.raft.percent(10);
@@ -275,7 +276,7 @@ impl World {
         self.reply(leader, reply.0, reply.1, Response::Proposed(outcome));
     }
 
-    /// A shard has a new record: it is checked, and its nodes hear of it in time.
+    /// Checks a shard's new record, and schedules its delivery to the shard's nodes.
     fn decided(&mut self, shard: ShardId, before: &ShardRecord, command: &ShardCommand) {
         let after = self.raft.record(shard).clone();
         self.note(0, "decided", u64::from(shard.0), after.epoch.0);
@@ -285,7 +286,7 @@ impl World {
         for id in after.writers() {
             self.deliver_decision(crate::world::index_of(id), Timer::Apply(shard, after.clone()));
         }
-        // Who is not in the group any more may never hear of it.
+        // A node that has left the group may never receive the record.
         for id in before.writers().filter(|id| !after.is_writer(id)) {
             if self.random.raft.percent(70) {
                 self.deliver_decision(crate::world::index_of(id), Timer::Apply(shard, after.clone()));
@@ -293,7 +294,7 @@ impl World {
         }
     }
 
-    /// A node that starts hears of what its groups have decided meanwhile.
+    /// Delivers to a starting node the changes that its groups committed while it was down.
     pub(crate) fn catch_up(&mut self, node: usize) {
         let me = self.id(node);
         for shard in (0..self.params.shards).map(ShardId) {
@@ -311,7 +312,7 @@ impl World {
                 self.see(Mark::ProposalRefused);
                 self.end_proposal(node, proposal, false);
             }
-            // Nobody knows: it is proposed again, and refused if it was decided.
+            // The outcome is unknown, so the proposal is repeated. It is rejected if it had committed.
             _ => self.timer(node, LOOK_AGAIN, Timer::ProposeAgain(proposal)),
         }
     }

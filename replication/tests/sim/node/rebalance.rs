@@ -1,5 +1,6 @@
-//! Who leads the member list begins moves, gives them up and finishes them without their target, as
-//! `cluster/src/shards/rebalance.rs` does. Two nodes may think that they lead.
+//! The simulated rebalancer. Like `cluster/src/shards/rebalance.rs`, the leader of the member list begins
+//! moves, aborts them, and finishes them without their target. Two nodes may both consider themselves the
+//! leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -15,17 +16,17 @@ use crate::node::mover::Purpose;
 use crate::node::raft::After;
 use crate::world::{MS, World};
 
-/// The plans of placements, which are the dearest part of a run: what is made once is kept.
+/// Cache of desired placements and plans, which are the most expensive part of a run.
 #[derive(Default)]
 pub(crate) struct Plans {
     /// By the version of the member list.
     desired: BTreeMap<u64, Option<Rc<Placement>>>,
-    /// Of the placement of this fingerprint.
+    /// The last plan, with the fingerprint of its placement.
     last: Option<(u64, Rc<[PlannedMove]>)>,
 }
 
 impl Plans {
-    /// What a placement's member list asks for, and the moves towards it.
+    /// Returns the desired placement for a placement's member list, and the moves towards it.
     pub(crate) fn of(&mut self, placement: &Placement) -> (Option<Rc<Placement>>, Rc<[PlannedMove]>) {
         let make = || placement.desired().ok().map(Rc::new);
         let desired = self.desired.entry(placement.version).or_insert_with(make).clone();
@@ -40,7 +41,7 @@ impl Plans {
 }
 
 impl World {
-    /// Who leads the member list: one of its metadata_voters that most of the metadata_voters hears.
+    /// Chooses the leader of the member list: a metadata voter that reaches a majority of the voters.
     fn lead_cluster(&mut self) {
         let members: Vec<usize> =
             Placement::metadata_voters(&self.cluster.members).iter().map(crate::world::index_of).collect();
@@ -87,7 +88,7 @@ impl World {
         }
     }
 
-    /// The shard's nodes were told: the move ends without its target.
+    /// Finishes a move without its target, after the shard's nodes were fenced.
     pub(crate) fn finish_without(
         &mut self,
         node: usize,
@@ -105,7 +106,7 @@ impl World {
         }
     }
 
-    /// Has a change of the member list decided. Its nodes hear of it in time.
+    /// Commits a change of the member list, and schedules its delivery to the nodes.
     pub(crate) fn decide_members(&mut self, change: MemberChange) -> Result<(), MemberError> {
         let at_ms = (self.now / MS) as i64;
         self.remark(|| format!("members: {change:?}"));
@@ -113,7 +114,7 @@ impl World {
         let (version, members) = (self.cluster.version, self.cluster.members.clone());
         self.note(0, "changes members", version, members.len() as u64);
         for node in 0..self.nodes.len() {
-            // Raft sees to it that the decision arrives once the network is well.
+            // Raft guarantees that the change arrives once the network has healed.
             if self.healed || self.random.raft.percent(70) {
                 let list = saturn_replication::MemberList {
                     replication_factor: self.cluster.replication_factor,

@@ -1,5 +1,5 @@
-//! Replicas that lack something get it from the others, as `cluster/src/shards/repair.rs` has it. Whom a node compares with,
-//! the shipped [`Comparing`] says.
+//! Simulated repair: replicas copy missing samples from each other. It drives the production state machine
+//! like `cluster/src/shards/repair.rs`.
 
 use saturn_model::ShardId;
 use saturn_ring::{Compared, Comparing, Epoch};
@@ -13,7 +13,7 @@ use crate::world::World;
 /// A shard that is being compared.
 pub(crate) struct Repair {
     serial: u64,
-    /// Of the record that the round began with.
+    /// The epoch of the record with which the round began.
     epoch: Epoch,
     comparing: Comparing,
 }
@@ -21,7 +21,7 @@ pub(crate) struct Repair {
 impl World {
     /// Compares all shards of a node.
     pub(crate) fn repair(&mut self, node: usize) {
-        // What else is wrong must be seen before it is repaired.
+        // Repair would hide the effects of the other injected bugs.
         if self.bug.is_some_and(|bug| bug != Bug::RepairWithoutLook) {
             return;
         }
@@ -47,7 +47,7 @@ impl World {
         }
     }
 
-    /// Takes what another node has, if the shard's record is still the one that it was asked under.
+    /// Copies another node's samples, if the shard's record is still the one under which they were requested.
     pub(crate) fn compared_for_repair(
         &mut self,
         node: usize,

@@ -1,5 +1,5 @@
-//! A simulated node as one of a shard's replicas: the fence before everything, then the disk. What
-//! `cluster/src/peers/replica.rs` and `cluster/src/shards/transfer/source.rs` do, with the same `fence`.
+//! The simulated replica, which checks the fence and then accesses its disk. It mirrors
+//! `cluster/src/peers/replica.rs` and `cluster/src/shards/transfer/source.rs`, with the same `fence`.
 
 use std::rc::Rc;
 
@@ -16,20 +16,20 @@ use crate::world::{CallId, MS, Micros, World};
 /// Words of a frame: 64 samples each.
 const FRAME_WORDS: usize = 2;
 
-/// How long the log may stop now and then.
+/// Maximum duration of an occasional WAL stall.
 const STALL_MAX: Micros = 1_500 * MS;
 
-/// To whom, and what about each batch.
+/// The caller, the call, and the result of each batch.
 type AppendReply = (usize, CallId, Vec<Result<(), Refusal>>);
 
-/// An append that the fence let in, until its samples are on the disk.
+/// An append that has passed the fence and is not durable yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Admitted {
     pub(crate) samples: Vec<(ShardId, Sample)>,
     reply: Option<AppendReply>,
 }
 
-/// A shard of a read, and why it was refused at once, if it was.
+/// A shard of a read, with its rejection if the initial fence check failed.
 pub(crate) type Judged = (ShardId, Epoch, Option<Refusal>);
 
 /// A stream that waits for the appends under way before it begins.
@@ -45,7 +45,7 @@ pub(crate) struct Settling {
 }
 
 impl World {
-    /// What a node does with a call that arrived.
+    /// Handles an incoming request.
     pub(crate) fn serve(&mut self, from: usize, to: usize, call: CallId, request: Request) {
         match request {
             Request::Append(batches) => self.append(to, (from, call), batches),
@@ -81,7 +81,7 @@ impl World {
         }
     }
 
-    /// The fence. A node that lets something through acts under its record from then on.
+    /// Checks the fence. A node that admits a request acts under its record from then on.
     fn judge(&mut self, node: usize, shard: ShardId, epoch: Epoch, access: Access) -> Result<(), Refusal> {
         let record = self.nodes[node].record(shard);
         let serves = match access {
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    /// What was pushed is stored, and then in force.
+    /// Stores and adopts a pushed record or placement.
     pub(crate) fn adopt_pushed(&mut self, node: usize, (from, call): (usize, CallId), request: Request) {
         match request {
             Request::PushRecord(shard, record) => self.nodes[node].adopt(shard, record),
@@ -184,7 +184,7 @@ impl World {
         self.reply(node, from, call, Response::Adopted);
     }
 
-    /// The read is over: what it found counts if the record is still the same.
+    /// Finishes a read. Its result counts only if the record is unchanged.
     pub(crate) fn select_done(&mut self, node: usize, (from, call): (usize, CallId), shards: Vec<Judged>) {
         let mut answers = Vec::with_capacity(shards.len());
         for (shard, epoch, refusal) in shards {
@@ -258,7 +258,7 @@ impl World {
         self.reply(node, from, call, Response::Frame { stream, words, is_last });
     }
 
-    /// What the new node takes is on its disk before it asks for more.
+    /// Stores a frame durably on the target, before it requests the next one.
     pub(crate) fn import(&mut self, node: usize, shard: ShardId, from: usize, words: &[u64]) {
         let index = usize::from(shard.0);
         self.nodes[node].visible[index].put_words(from, words);

@@ -1,5 +1,5 @@
-//! What a simulated node thinks of the others: by the real gossip core over the simulated network, or, since that
-//! costs a good part of a run's time, by a plain view that lags and is sometimes wrong.
+//! A simulated node's view of which nodes are alive. It uses either the real gossip over the simulated
+//! network or, because that is slow, a simple failure detector that lags and is sometimes wrong.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,14 +12,14 @@ use crate::node::{Timer, generation};
 use crate::world::{MS, Micros, SECOND, World, index_of};
 
 const LOOK_EVERY: Micros = SECOND;
-/// Looks in vain after which a node is taken to be down.
+/// Number of failed probes after which a node is considered down.
 const MISSED_MAX: u32 = 2;
 const SEEDS: usize = 3;
 
-/// See the module's description.
+/// One node's failure detector.
 #[derive(Default)]
 pub(crate) struct View {
-    /// Others that do not answer: for how many looks, and since when they are down.
+    /// Unresponsive nodes, with the number of failed probes and the time since which they are down.
     silent: BTreeMap<usize, (u32, Micros)>,
     gossip: Option<Box<Membership>>,
     /// When the next tick of the gossip core is due.
@@ -42,7 +42,7 @@ impl World {
         if !self.params.gossip {
             return self.timer(node, LOOK_EVERY, Timer::See);
         }
-        // The operator names nodes that are still there.
+        // The seeds are nodes that still exist.
         let there = (0..self.nodes.len()).filter(|other| !self.nodes[*other].lost);
         let seeds = there.take(SEEDS).map(address).collect();
         let state = &self.nodes[node];
@@ -130,7 +130,7 @@ impl World {
         }
     }
 
-    /// The plain view: who can be reached at the moment, with some mistakes.
+    /// Runs the simple failure detector: probes which nodes are reachable, with occasional false suspicions.
     pub(crate) fn see_others(&mut self, node: usize) {
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             let is_mistaken = self.params.false_suspicion && !self.healed && self.random.node.percent(3);
@@ -146,7 +146,7 @@ impl World {
         self.timer(node, LOOK_EVERY, Timer::See);
     }
 
-    /// Whether a node thinks that another one answers.
+    /// Returns whether `node` considers `other` alive.
     pub(crate) fn sees_alive(&self, node: usize, other: &NodeId) -> bool {
         let view = &self.nodes[node].view;
         match &view.gossip {
@@ -155,7 +155,7 @@ impl World {
         }
     }
 
-    /// Whether a node thinks that another one has been down for long.
+    /// Returns whether `node` considers `other` down for a long time.
     pub(crate) fn sees_gone(&self, node: usize, other: &NodeId) -> bool {
         let view = &self.nodes[node].view;
         let after = self.params.gone_after;
