@@ -1,11 +1,14 @@
-//! Alertmanager's configuration, routing, silences, inhibition, grouping and timing, and the bodies that receivers get.
+//! Alertmanager implementation: configuration, routing, silences, inhibition, grouping, timing and
+//! notification payloads.
 //!
-//! * [`config`] reads a configuration file, [`tenant`] what a tenant posts: the file and its templates.
-//! * [`routing`], [`matchers`] and [`intervals`] decide where alerts go, and when.
-//! * [`notifier`] decides who is notified of what, on its caller's clock; [`state`] is what it remembers, [`silences`] a part of it.
-//! * [`payloads`] makes requests and mails of notifications, and reads the answers.
-//! * [`api`] answers questions as Alertmanager's API v2 does.
-//! * [`check`] tells users what a configuration will do.
+//! - [`config`] parses a configuration file; [`tenant`] parses a tenant's upload, which is the file plus its
+//!   templates.
+//! - [`routing`], [`matchers`] and [`intervals`] decide where and when alerts are sent.
+//! - [`notifier`] schedules notifications, using the caller's clock. [`state`] holds its records, including
+//!   [`silences`].
+//! - [`payloads`] renders notifications as HTTP requests or emails, and classifies the responses.
+//! - [`api`] implements Alertmanager's API v2.
+//! - [`check`] lints a configuration and simulates its notifications.
 
 pub mod api;
 pub mod check;

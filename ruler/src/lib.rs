@@ -1,9 +1,9 @@
-//! Rules, alerts and notifications without IO or clock: the caller passes time, query results and answers in, and carries out
-//! what comes back.
+//! Rule evaluation, alerts and notifications, without IO or a clock. The caller supplies the time, query
+//! results and responses, and performs the actions that are returned.
 //!
-//! * `template`: Go's text templates as users write them in rules and notifications.
-//! * `rules`: rule files, the life of an alert, and rule tests.
-//! * `alertmanager`: configuration, routing, silences, inhibition, grouping and timing of notifications.
+//! - `template`: Go templates, as used in rules and notifications.
+//! - `rules`: rule files, the alert lifecycle and rule tests.
+//! - `alertmanager`: configuration, routing, silences, inhibition, grouping and timing of notifications.
 
 pub mod alertmanager;
 pub mod rules;

@@ -1,17 +1,18 @@
-//! Rule files, the life of an alert, and rule tests.
+//! Recording and alerting rules: rule files, evaluation, the alert lifecycle and rule tests.
 //!
-//! * [`parse_rule_file`] reads a rule file and names every [`Mistake`] with its place; [`parse_group`] reads one group, as
-//!   the configuration API takes it, and [`Group::to_yaml`] writes it back.
-//! * [`Schedule`] says when a group is evaluated, and which slots were missed.
-//! * [`Evaluation`] evaluates a group at one slot: it asks for queries and writes, and gives the new [`GroupState`] and
-//!   the [`Changes`] to commit, as rows if a store wants these.
-//! * [`Group::queries_ahead`] and [`instants`] help to catch up with missed slots.
-//! * [`alerts_to_send`] says what external Alertmanagers are told after a slot.
-//! * [`parse_test_file`] reads rule tests in promtool's format, and [`TestFile::run`] runs them; [`Condition::explain`]
-//!   says why an alert is there or not.
-//! * [`rules_answer`] and [`alerts_answer`] are Prometheus's API.
+//! - [`parse_rule_file`] parses a rule file and reports every [`RuleFileError`] with its position.
+//!   [`parse_group`] parses one group, as the configuration API accepts it, and [`RuleGroup::to_yaml`]
+//!   serializes it.
+//! - [`Schedule`] gives a group's evaluation times and finds the missed ones.
+//! - [`GroupEvaluation`] runs one evaluation of a group. It requests queries and writes, and returns the new
+//!   [`GroupState`] and the [`GroupChanges`] to commit, which can be encoded as key-value entries.
+//! - [`RuleGroup::prefetchable_queries`] and [`split_by_timestamp`] help to catch up on missed evaluations.
+//! - [`alerts_to_send`] selects the alerts to send to external Alertmanagers after an evaluation.
+//! - [`parse_test_file`] parses rule tests in promtool's format, and [`TestFile::run`] runs them.
+//!   [`AlertCondition::explain`] explains why an alert is or is not active.
+//! - [`rules_response`] and [`alerts_response`] implement Prometheus's API.
 //!
-//! An error or an incomplete answer changes no alert: neither does it fire one, nor resolve one.
+//! A failed or incomplete query never changes an alert: it neither fires nor resolves one.
 
 mod alert;
 mod api;

@@ -1,14 +1,15 @@
-//! Go's text templates as users write them in rules and notifications.
+//! An implementation of Go templates, as used in alerting rules and notifications.
 //!
-//! * [`RuleTemplates`] expands the labels and annotations of alerting rules; [`check_rule_template`] finds what
-//!   is wrong with one when a rule file is loaded.
-//! * [`NotificationTemplates`] expands the texts of receivers over [`Data`], with the default templates of
-//!   Alertmanager and a tenant's own files.
-//! * [`json_of`] writes JSON byte for byte as Go does, for the bodies of webhooks.
+//! - [`RuleTemplates`] expands the labels and annotations of alerting rules. [`check_rule_template`]
+//!   validates them when a rule file is loaded.
+//! - [`NotificationTemplates`] expands the templates of receivers over [`TemplateData`], with Alertmanager's
+//!   default templates and a tenant's own files.
+//! - [`to_go_json`] serializes JSON byte for byte as Go does, for webhook bodies.
 //!
-//! Outputs, errors and numbers are those of Go's `text/template`, `html/template` and `fmt`. Templates come from
-//! users: every expansion has a budget of steps, memory, depth and output ([`limits`]), so that a hostile one ends
-//! with an error. Nothing here reads a clock, a file or the network: the caller passes in what a template may see.
+//! Output, errors and number formatting match Go's `text/template`, `html/template` and `fmt`. Templates are
+//! untrusted input, so every expansion has limits on steps, memory, depth and output ([`limits`]) and fails
+//! if it exceeds one. This module does not access a clock, files or the network: the caller passes in
+//! everything that a template may see.
 
 mod data;
 mod error;

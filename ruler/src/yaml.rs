@@ -1,7 +1,8 @@
-//! YAML as a tree in which every node knows its place, for rule files and Alertmanager's configuration.
+//! Parses YAML into a tree with source positions, for rule files and Alertmanager configurations.
 //!
-//! serde reads into types and stops at the first mistake; the tree comes from the events of the parser below it. Aliases and
-//! merge keys (`<<`) are resolved here, and what they repeat counts against the limits. Keys that are there twice stay.
+//! serde stops at the first error, so this module builds the tree from the events of the underlying parser
+//! instead. It resolves aliases and merge keys (`<<`), and counts their expansion against the limits.
+//! Duplicate keys are preserved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,17 +10,17 @@ use std::fmt;
 use serde::Serialize;
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
-/// Deepest nesting, aliases written out. Whoever walks the tree may recurse.
+/// Maximum nesting depth with aliases expanded, so that callers can walk the tree recursively.
 const DEPTH_MAX: usize = 100;
-/// What a node counts for beside its text.
+/// The size that is counted for each node in addition to its text.
 const NODE_BYTES: usize = 64;
 
-/// A place in a file, both counted from 1; 0 and 0 for what is not there.
+/// A position in a file. Both fields are one-based; 0:0 means that there is no position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct Position {
-    /// Line.
+    /// The line number.
     pub line: usize,
-    /// Character of the line.
+    /// The column, in characters.
     pub column: usize,
 }
 
@@ -29,16 +30,16 @@ impl fmt::Display for Position {
     }
 }
 
-/// A value and its place.
+/// A YAML value with its position.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
-    /// Its number in the document. An alias has the number of what it repeats.
+    /// The node's sequence number in the document. An alias has the id of the node that it refers to.
     pub(crate) id: usize,
     pub(crate) at: Position,
     pub(crate) value: Value,
 }
 
-/// What a [`Node`] holds. Scalars stay text until somebody wants a type.
+/// The content of a [`Node`]. Scalars are kept as strings until a decoder needs a type.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Scalar { text: String, plain: bool },
@@ -60,7 +61,7 @@ impl Node {
         if let Value::Scalar { text, plain: true } = &self.value { Some(text) } else { None }
     }
 
-    /// The bytes that it counts for with all that is in it, and its levels of nesting.
+    /// Returns the counted size in bytes of the node and its descendants, and its nesting depth.
     fn size(&self) -> (usize, usize) {
         let add = |(bytes, depth): (usize, usize), child: &Self| {
             let (more, below) = child.size();
@@ -76,23 +77,23 @@ impl Node {
     }
 }
 
-/// The first document of a text.
+/// The first YAML document of the input.
 #[derive(Debug)]
 pub(crate) struct Document {
-    /// `None` for an empty text.
+    /// The root node; `None` for empty input.
     pub(crate) root: Option<Node>,
-    /// Where a second document begins, which nobody reads.
+    /// The position of a second document, which is ignored.
     pub(crate) ignored_from: Option<Position>,
 }
 
-/// Why a text is no document.
+/// A YAML syntax error or an exceeded limit.
 #[derive(Debug)]
 pub(crate) struct Malformed {
     pub(crate) at: Position,
     pub(crate) text: String,
 }
 
-/// Reads the first document of `text`, whose nodes may take `bytes_max`.
+/// Parses the first document in `text`. Its nodes may total at most `bytes_max` bytes.
 pub(crate) fn read(text: &str, bytes_max: usize) -> Result<Document, Malformed> {
     let mut builder = Builder { bytes_max, ..Builder::default() };
     for next in Parser::new_from_str(text) {
@@ -109,12 +110,12 @@ pub(crate) fn read(text: &str, bytes_max: usize) -> Result<Document, Malformed> 
     Ok(Document { root: builder.root, ignored_from: None })
 }
 
-/// A list or map whose end has not come yet.
+/// A list or map that has not been closed yet.
 struct Open {
     node: Node,
-    /// 0 for none.
+    /// The anchor id; 0 for none.
     anchor: usize,
-    /// The key of a map whose value comes next.
+    /// In a map, the key whose value comes next.
     key: Option<Node>,
 }
 
@@ -163,7 +164,7 @@ impl Builder {
         Ok(())
     }
 
-    /// Counts what is about to be held inside of all that is open.
+    /// Checks the size and depth limits for a node that is about to be added to the open collections.
     fn count(&mut self, node: &Node, at: Position) -> Result<(), Malformed> {
         let (bytes, depth) = node.size();
         self.bytes += bytes;
@@ -177,7 +178,7 @@ impl Builder {
         Err(Malformed { at, text })
     }
 
-    /// Puts a finished node where it belongs.
+    /// Adds a finished node to its parent, or makes it the root.
     fn add(&mut self, node: Node, anchor: usize) -> Result<(), Malformed> {
         if anchor != 0 {
             self.count(&node, node.at)?;
@@ -195,7 +196,7 @@ impl Builder {
     }
 }
 
-/// The entries of a map, followed by those that `<<` brings in and that it does not have itself.
+/// Resolves merge keys: returns the map's own entries, followed by the entries from `<<` whose keys it lacks.
 fn merged(entries: Vec<(Node, Node)>) -> Result<Vec<(Node, Node)>, Malformed> {
     let (merges, mut own): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|(key, _)| key.plain() == Some("<<"));

@@ -1,7 +1,7 @@
-//! The answers of Alertmanager's API v2, which `amtool`, Grafana and Prometheus speak.
+//! Handlers for Alertmanager's API v2, as used by `amtool`, Grafana and Prometheus.
 //!
-//! The server passes in what it read from the wire and writes a [`Reply`] back. Where there are changes, it commits them first.
-//! `query` answers questions, `posted` takes in alerts and silences.
+//! The server passes in the decoded request and sends the resulting [`ApiResponse`], after committing any
+//! changes. `query` has the read handlers, and `write` has the handlers that post alerts and change silences.
 
 use jiff::Timestamp;
 use saturn_model::TimestampMs;
@@ -18,7 +18,7 @@ mod query;
 pub use posted::{delete_silence, post_alerts, post_silence};
 pub use query::{get_alerts, get_groups, get_silence, get_silences};
 
-/// An answer. It must not be cached: send `Cache-Control: no-store`.
+/// An API response. It must not be cached: send `Cache-Control: no-store`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reply {
     /// The HTTP status.
@@ -27,12 +27,12 @@ pub struct Reply {
     pub body: Option<Value>,
 }
 
-/// An answer, and what has to be committed before it is sent.
+/// The response to a write request, with the changes to commit before it is sent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Written {
-    /// The answer.
+    /// The response to send.
     pub reply: Reply,
-    /// What has to be committed.
+    /// The state changes to commit.
     pub changes: Vec<Change>,
 }
 
@@ -41,12 +41,12 @@ impl Reply {
         Self { status: 200, body: Some(body) }
     }
 
-    /// A request that makes no sense.
+    /// Status 400, for a request with invalid values.
     fn bad(text: impl Into<String>) -> Self {
         Self { status: 400, body: Some(Value::String(text.into())) }
     }
 
-    /// A request that does not have the form that the API describes.
+    /// Status 422, for a request that does not match the API schema.
     fn malformed(code: u16, text: impl Into<String>) -> Self {
         Self { status: 422, body: Some(json!({"code": code, "message": text.into()})) }
     }
@@ -62,18 +62,18 @@ impl From<Reply> for Written {
     }
 }
 
-/// What the server knows of itself.
+/// Server details for the status endpoint.
 #[derive(Clone, Debug, Default)]
 pub struct ServerInfo {
-    /// The version.
+    /// The server version.
     pub version: String,
-    /// The commit that it was built from.
+    /// The commit that the server was built from.
     pub revision: String,
-    /// When it began.
+    /// The server's start time.
     pub started_at: TimestampMs,
 }
 
-/// `GET /api/v2/status`. The configuration comes without its secrets.
+/// `GET /api/v2/status`. Secrets in the configuration are redacted.
 pub fn get_status(notifier: &Notifier, server: &ServerInfo) -> Reply {
     Reply::ok(json!({
         "cluster": {"status": "ready", "peers": []},
@@ -125,7 +125,7 @@ fn silence_json(silence: &Silence, state: SilenceState) -> Value {
     })
 }
 
-/// Why an alert is not notified.
+/// The silences, inhibiting alerts and time intervals that suppress notifications for an alert.
 #[derive(Clone, Debug, Default)]
 struct Suppression {
     silenced_by: Vec<String>,

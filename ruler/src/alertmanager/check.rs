@@ -1,4 +1,4 @@
-//! What a user should know about a configuration before it is in force: `saturnctl alerts config check` prints it.
+//! Lints an Alertmanager configuration and simulates its notifications, for `saturnctl alerts config check`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,14 +14,14 @@ use super::payloads::{Context, render};
 use super::routing::{RouteNode, RouteTree};
 use super::state::{Delivery, Notified, Reason, Report, ReportedAlert, State, Target};
 
-/// How long it takes from the sample that breaks a threshold until the notifier knows, at worst.
+/// Worst-case delay between the sample that crosses a threshold and the alert reaching the notifier.
 const BEFORE_NOTIFIER_MS: i64 = 19_000;
-/// A group's wait that nobody needs to be told of.
+/// Longest `group_wait` that causes no warning.
 const GROUP_WAIT_MS_SHORT: i64 = 5_000;
-/// Most steps of a simulated route.
+/// Maximum number of simulation steps while waiting for a notification.
 const STEPS_MAX: usize = 20_000;
 
-/// What is worth a thought, though it works.
+/// Returns warnings about settings that are valid but may be unintended.
 pub fn warnings(config: &Config) -> Vec<String> {
     let mut warnings = config.warnings().to_vec();
     let tree = RouteTree::new(config);
@@ -60,7 +60,8 @@ pub fn warnings(config: &Config) -> Vec<String> {
     warnings
 }
 
-/// Groups are only looked at each `group_interval`, and repeated once `repeat_interval` is over.
+/// Warns if repeats come noticeably later than `repeat_interval`, which is only checked once per
+/// `group_interval`.
 fn repeat_warning(route: &RouteNode) -> Option<String> {
     let (repeat, interval) = (route.repeat_interval_ms, route.group_interval_ms);
     let real = (repeat / interval + 1) * interval;
@@ -75,7 +76,7 @@ fn repeat_warning(route: &RouteNode) -> Option<String> {
     })
 }
 
-/// What fails when the receivers' texts are expanded for an example.
+/// Expands every receiver's templates for an example alert and returns the errors.
 pub fn template_errors(config: &Config, context: Context<'_>) -> Vec<String> {
     let mut errors = Vec::new();
     for receiver in &config.receivers {
@@ -134,12 +135,12 @@ fn example(target: Target, now: TimestampMs, resolved_at: Option<TimestampMs>) -
     }
 }
 
-/// Something that happens to an example alert.
+/// An event in the simulated timeline of the example alerts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Moment {
-    /// How long after the first alert.
+    /// Time since the first alert fired.
     pub after_ms: i64,
-    /// What happens.
+    /// Description of the event.
     pub what: String,
 }
 
@@ -149,8 +150,8 @@ impl fmt::Display for Moment {
     }
 }
 
-/// Shows when notifications leave for alerts with these labels: two fire, stay, and end. The notifier itself decides, on a
-/// clock of its own.
+/// Simulates the notifications for alerts with these labels: two alerts fire, stay active, and resolve. The
+/// simulation runs the real notifier on a virtual clock.
 pub fn timeline(config: &Arc<Config>, labels: &LabelSet, start: TimestampMs) -> Vec<Moment> {
     let settings = NotifierSettings::default();
     let notifier = Notifier::new(Arc::clone(config), settings, State::default());
@@ -188,7 +189,7 @@ impl Play {
     fn post(&mut self, labels: &LabelSet, number: u32, event: Event) {
         let mut labels = labels.clone();
         labels.insert("example".to_owned(), number.to_string());
-        // The alert is posted without an end once, and must not time out before the play is over.
+        // The alert is posted only once, so it must not time out before the simulation ends.
         let ends_at = if event == Event::Ends { self.now } else { TimestampMs(i64::MAX / 2) };
         let starts_at = (event == Event::Fires).then_some(self.now);
         let alert = PostedAlert { labels, ends_at: Some(ends_at), starts_at, ..PostedAlert::default() };
@@ -196,7 +197,7 @@ impl Play {
         self.add(format!("alert {number} {}", if event == Event::Fires { "fires" } else { "ends" }));
     }
 
-    /// Lets time pass until a notification leaves for this reason, or for any.
+    /// Advances the clock until a notification is sent for `reason`, or for any reason if it is `None`.
     fn run_until(&mut self, reason: Option<Reason>) {
         for _ in 0..STEPS_MAX {
             let Some(wake) = self.notifier.next_wake() else {

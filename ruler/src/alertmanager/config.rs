@@ -1,8 +1,11 @@
-//! An Alertmanager's configuration file.
+//! Parses and validates an Alertmanager configuration file.
 //!
-//! Reading and refusing are two steps: [`Config::read`] accepts what Alertmanager accepts and fails with its texts,
-//! [`Config::refusals`] then names what Saturn does not do. `common` holds what receivers share, `receivers` those
-//! that Saturn delivers to, `others` the rest, `route` routes and inhibition, `global` the defaults.
+//! Validation has two steps. [`AlertmanagerConfig::parse`] accepts what Alertmanager accepts and fails with
+//! the same messages. [`AlertmanagerConfig::unsupported_features`] then lists the features that Saturn does
+//! not support.
+//!
+//! `common` has the settings shared by receivers, `receivers` the supported receivers, `unsupported` the
+//! other receivers, `route` the routes and inhibition rules, and `global` the defaults.
 
 use std::collections::BTreeSet;
 
@@ -28,33 +31,33 @@ pub use receivers::{
 };
 pub use route::{InhibitRule, Route};
 
-/// Largest configuration, in bytes.
+/// Maximum size of a configuration, in bytes.
 pub const CONFIG_BYTES_MAX: usize = 4 << 20;
 
-/// A configuration that was read and checked.
+/// A parsed and validated Alertmanager configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Defaults for all receivers.
     pub global: Global,
     /// The root of the routing tree.
     pub route: Route,
-    /// What silences what.
+    /// The inhibition rules.
     pub inhibit_rules: Vec<InhibitRule>,
-    /// Who can be notified.
+    /// The notification receivers.
     pub receivers: Vec<Receiver>,
-    /// Times by name, for the routes.
+    /// Named time intervals that routes refer to.
     pub intervals: Vec<NamedInterval>,
-    /// Files with templates, as patterns.
+    /// File name patterns of the templates.
     pub templates: Vec<String>,
-    /// Keys that name files, with their lines.
+    /// Keys that refer to files, with their line numbers.
     files: Vec<(String, usize)>,
-    /// What a future version of Alertmanager will read otherwise.
+    /// Warnings about syntax that a future Alertmanager version will interpret differently.
     warnings: Vec<String>,
     /// The document with `<secret>` in place of each secret.
     shown: String,
 }
 
-/// The parts of a document while it is read.
+/// The top-level sections of a document, before validation.
 #[derive(Default)]
 struct Document {
     global: Option<Global>,
@@ -67,7 +70,7 @@ struct Document {
 }
 
 impl Config {
-    /// Reads and checks a configuration as Alertmanager does.
+    /// Parses and validates a configuration as Alertmanager does.
     pub fn read(text: &str) -> Result<Self, InvalidConfig> {
         if text.len() > CONFIG_BYTES_MAX {
             let size = text.len();
@@ -119,8 +122,8 @@ impl Config {
         Ok(Self { global, route, inhibit_rules, receivers, intervals, templates, files, warnings, shown })
     }
 
-    /// What this configuration asks for and Saturn does not do: receivers of other kinds, and files. The key `templates` has no effect:
-    /// all templates that come with the configuration count.
+    /// Returns one message for each unsupported feature in use: unsupported receiver types and references to
+    /// files. The `templates` key is ignored, because all templates uploaded with the configuration apply.
     pub fn refusals(&self) -> Vec<String> {
         let mut refusals = Vec::new();
         for receiver in &self.receivers {
@@ -143,12 +146,12 @@ impl Config {
         refusals
     }
 
-    /// What works, but not for ever.
+    /// Warnings about deprecated syntax.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// The receiver of this name.
+    /// Looks up a receiver by name.
     pub fn receiver(&self, name: &str) -> Option<&Receiver> {
         self.receivers.iter().find(|receiver| receiver.name == name)
     }
@@ -187,7 +190,7 @@ impl Document {
                         NamedInterval::decode(decoder, item, "missing name in time interval")
                     })?;
                 }
-                // Where Alertmanager sends its own traces: nothing that a configuration of Saturn decides.
+                // Configures the export of Alertmanager's own traces, which does not apply to Saturn.
                 "tracing" => {}
                 _ => return Ok(Key::Unknown),
             }

@@ -1,13 +1,14 @@
-//! Texts as Go writes them, for error messages and keys that users compare with those of an Alertmanager.
+//! Go-compatible string unquoting and regex errors, for messages and keys that users compare with
+//! Alertmanager's.
 
 use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::ErrorKind;
 use saturn_model::translate_re2;
 
-/// Largest compiled regular expression, in bytes of automaton.
+/// Maximum size of a compiled regular expression, in bytes.
 const REGEX_SIZE_BYTES_MAX: usize = 10 << 20;
 
-/// Go's `strconv.Unquote` for a text in double quotes; none if Go refuses it.
+/// Go's `strconv.Unquote` for a double-quoted string. Returns `None` if Go would reject it.
 pub(crate) fn unquote(quoted: &str) -> Option<String> {
     let inner = quoted.strip_prefix('"')?.strip_suffix('"')?;
     let mut bytes = Vec::with_capacity(inner.len());
@@ -47,7 +48,7 @@ fn unescape(chars: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> 
     Some(())
 }
 
-/// Compiles a regular expression as Go does; the error is Go's text.
+/// Compiles a regular expression with Go's syntax and error messages.
 pub(crate) fn compile_regex(pattern: &str) -> Result<Regex, String> {
     let build = |translated: String| {
         RegexBuilder::new(&translated).size_limit(REGEX_SIZE_BYTES_MAX).build().map_err(|_| ())
@@ -82,7 +83,7 @@ fn regex_error(pattern: &str) -> String {
     format!("error parsing regexp: {reason}: `{part}`")
 }
 
-/// The repetition operator that begins at `offset` or ends there: the parser names either place.
+/// Returns the repetition operator that starts or ends at `offset`. The parser may report either position.
 fn operator_at(pattern: &str, offset: usize) -> &str {
     let is_operator = |at: usize| pattern.as_bytes().get(at).is_some_and(|byte| b"*+?{".contains(byte));
     let at = if is_operator(offset) { offset } else { offset.saturating_sub(1) };

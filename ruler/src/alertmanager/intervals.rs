@@ -1,7 +1,8 @@
-//! Times at which routes are muted or active: `monday:friday`, `09:00` to `17:00`, in a time zone.
+//! Time intervals during which routes are muted or active, such as `monday:friday`, `09:00` to `17:00`, in a
+//! time zone.
 //!
-//! Within an interval all fields must hold, within a field one of its ranges. The time zones are those that the program
-//! brings along, so that every node decides alike.
+//! A timestamp is in an interval if every field matches, and a field matches if any of its ranges does. The
+//! time zone database is bundled with the binary, so that all nodes agree.
 
 use std::sync::OnceLock;
 
@@ -29,22 +30,22 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
-/// Intervals that routes use by name.
+/// A named list of time intervals that routes refer to.
 #[derive(Clone, Debug)]
 pub struct NamedInterval {
-    /// The name.
+    /// The name that routes use.
     pub name: String,
-    /// The intervals; a time needs to be in one.
+    /// The intervals. A timestamp matches if it is in any of them.
     pub intervals: Vec<TimeInterval>,
 }
 
-/// From the first to the last, both included.
+/// An inclusive range: first and last value.
 type Range = (i64, i64);
 
-/// Reads one range of a field.
+/// Parses one range of a field.
 type ReadRange = fn(&str) -> Result<Range, String>;
 
-/// Times that fulfil some conditions.
+/// A recurring time interval, defined by conditions on the date and time.
 #[derive(Clone, Debug, Default)]
 pub struct TimeInterval {
     /// Minutes of the day; the end is excluded.
@@ -57,7 +58,7 @@ pub struct TimeInterval {
 }
 
 impl NamedInterval {
-    /// Whether a time is in one of the intervals.
+    /// Whether `time` is in any of the intervals.
     pub fn contains(&self, time: TimestampMs) -> bool {
         self.intervals.iter().any(|interval| interval.contains(time))
     }
@@ -76,7 +77,7 @@ impl NamedInterval {
     }
 }
 
-/// Reads a list of intervals on its own.
+/// Parses a standalone list of time intervals.
 pub fn parse_intervals(text: &str) -> Result<Vec<TimeInterval>, InvalidConfig> {
     let Some(root) = yaml::parse(text).map_err(InvalidConfig)? else {
         return Ok(Vec::new());
@@ -118,7 +119,7 @@ impl TimeInterval {
         Ok(interval)
     }
 
-    /// Whether a time fulfils all conditions.
+    /// Whether `time` satisfies all conditions.
     pub fn contains(&self, time: TimestampMs) -> bool {
         let Ok(time) = Timestamp::from_millisecond(time.0) else {
             return false;
@@ -137,7 +138,7 @@ impl TimeInterval {
             && self.contains_day(i64::from(time.day()), i64::from(time.date().days_in_month()))
     }
 
-    /// Negative days count from the end of the month; those that the month does not have are cut off.
+    /// Negative days count from the end of the month. Ranges are clamped to the length of the month.
     fn contains_day(&self, day: i64, days: i64) -> bool {
         let Some(ranges) = &self.days_of_month else {
             return true;
@@ -151,7 +152,7 @@ impl TimeInterval {
 }
 
 fn time_zone(name: &str) -> Result<TimeZone, String> {
-    /// The database is a table in the program: reading it is no IO.
+    /// The database is compiled into the binary, so reading it does no IO.
     static BUNDLED: OnceLock<TimeZoneDatabase> = OnceLock::new();
     if name.is_empty() || name == "UTC" {
         return Ok(TimeZone::UTC);
@@ -213,7 +214,7 @@ fn number(text: &str) -> Result<i64, String> {
     text.parse().map_err(|_| format!("strconv.Atoi: parsing {}: invalid syntax", saturn_promql::quote(text)))
 }
 
-/// The place of a name in a list, from 0.
+/// The zero-based index of a name in a list.
 fn place(names: &[&str], text: &str) -> Option<i64> {
     names.iter().position(|name| *name == text).and_then(|at| i64::try_from(at).ok())
 }
@@ -232,7 +233,7 @@ fn days_of_month(text: &str) -> Result<Range, String> {
     if first < 0 && last > 0 {
         return Err("end day must be negative if start day is negative".to_owned());
     }
-    // The shortest month decides whether a range can ever be in order.
+    // The order of a range is checked against the shortest month.
     let in_february = |day: i64| if day < 0 { 28 + day } else { day };
     if in_february(first) > in_february(last) {
         return Err(format!("end day {last} is always before start day {first}"));

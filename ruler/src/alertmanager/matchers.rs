@@ -1,7 +1,8 @@
-//! Matchers of alerts: how they are written, and what they match.
+//! Alertmanager's label matchers: parsing, formatting and matching.
 //!
-//! They are not those of queries: names may be any UTF-8 text, `.` does not match a line feed, and there are two
-//! ways to write them. `classic` is the old one, `utf8` the new one; configurations and the API accept both.
+//! They differ from PromQL matchers: names may be any UTF-8 string, `.` does not match a line feed, and there
+//! are two syntaxes. `classic` parses the old syntax and `utf8` the new one. Configurations and the API
+//! accept both.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,14 +20,14 @@ mod utf8;
 /// Labels of an alert or a group, sorted by name.
 pub type LabelSet = BTreeMap<String, String>;
 
-/// Which of the two ways of writing matchers is read.
+/// The matcher syntax to accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Syntax {
-    /// Only the old one.
+    /// Only the classic syntax.
     Classic,
-    /// Only the new one.
+    /// Only the UTF-8 syntax.
     Utf8,
-    /// Either; where both succeed and differ, the old one counts.
+    /// Both syntaxes. If both parsers succeed with different results, the classic result is used.
     Either,
 }
 
@@ -40,7 +41,7 @@ pub struct Matcher {
     regex: Option<Regex>,
 }
 
-/// A matcher as it is stored.
+/// The serialized form of a matcher.
 #[derive(Serialize, Deserialize)]
 struct WrittenMatcher {
     name: String,
@@ -63,7 +64,7 @@ impl From<Matcher> for WrittenMatcher {
 }
 
 impl Matcher {
-    /// Makes a matcher. The error is Go's text for a regular expression that is wrong.
+    /// Creates a matcher. An invalid regular expression fails with Go's error message.
     pub fn new(name: String, op: MatchOp, value: String) -> Result<Self, String> {
         let regex = match op {
             MatchOp::Equal | MatchOp::NotEqual => None,
@@ -72,22 +73,22 @@ impl Matcher {
         Ok(Self { name, op, value, regex })
     }
 
-    /// The label that it looks at.
+    /// The label name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// How it compares.
+    /// The match operator.
     pub fn op(&self) -> MatchOp {
         self.op
     }
 
-    /// The value or pattern that it compares with.
+    /// The value or pattern to match.
     pub fn value(&self) -> &str {
         &self.value
     }
 
-    /// Whether a label of this value satisfies the condition.
+    /// Whether a label value satisfies the matcher.
     pub fn matches_value(&self, value: &str) -> bool {
         let equal = match &self.regex {
             Some(regex) => regex.is_match(value),
@@ -96,7 +97,7 @@ impl Matcher {
         equal != matches!(self.op, MatchOp::NotEqual | MatchOp::NotRegex)
     }
 
-    /// Whether these labels satisfy the condition.
+    /// Whether a label set satisfies the matcher.
     pub fn matches(&self, labels: &LabelSet) -> bool {
         self.matches_value(labels.get(&self.name).map_or("", String::as_str))
     }
@@ -137,13 +138,13 @@ impl fmt::Debug for Matcher {
     }
 }
 
-/// Writes matchers as a group key has them: `{a="b",c=~"d"}`.
+/// Formats matchers as in a group key: `{a="b",c=~"d"}`.
 pub(crate) fn format_matchers(matchers: &[Matcher]) -> String {
     let written: Vec<String> = matchers.iter().map(Matcher::to_string).collect();
     format!("{{{}}}", written.join(","))
 }
 
-/// Reads matchers: `a=b`, `a="b"`, `{a="b",c=~"d"}`. No matcher at all matches everything.
+/// Parses matchers such as `a=b`, `a="b"` or `{a="b",c=~"d"}`. An empty list matches everything.
 pub fn parse_matchers(text: &str, syntax: Syntax) -> Result<Vec<Matcher>, String> {
     match syntax {
         Syntax::Classic => classic::parse(text),

@@ -1,14 +1,16 @@
-//! Who is notified of which alerts, and when.
+//! The notifier: a state machine that groups alerts and schedules their notifications.
 //!
-//! The notifier decides, its server acts: the clock, the log and the network are the server's. Each event (alerts, a tick, the
-//! outcome of a delivery) gives [`Change`]s and leaves the notifier as it is. The server commits them, then calls
-//! [`Notifier::apply`], and sends what [`Notifier::take_deliveries`] returns: nothing leaves that is not committed. A
-//! node that takes over builds its notifier from the committed rows. It sends again what has no outcome yet, under the same id.
+//! The notifier only decides; the server owns the clock, the log and the network. Each event (posted alerts,
+//! a tick, the outcome of a delivery) returns [`StateChange`]s without modifying the notifier. The server
+//! commits them, calls [`Notifier::apply`], and sends the deliveries from [`Notifier::take_deliveries`], so
+//! nothing is sent before it is committed. After a failover, the new leader builds its notifier from the
+//! committed records and resends every delivery that has no outcome yet, under the same id.
 //!
-//! Changes follow from the rows that are there: apply those of one event before asking for those of the next.
+//! Changes are computed from the current records, so apply the changes of one event before processing the
+//! next.
 //!
-//! `flush` decides what a group says to whom, `inhibition` which alerts silence others, and `silencing` what
-//! becomes of silences.
+//! `flush` decides which notifications a group sends, `inhibition` applies inhibition rules, and `silencing`
+//! creates and expires silences.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,23 +33,24 @@ pub(super) use flush::compare_labels;
 pub(super) use inhibition::Inhibitor;
 pub use silencing::{SILENCES_MAX, SilenceError, WantedSilence};
 
-/// First pause after a failed attempt; each next one is half as long again.
+/// Backoff after the first failed attempt. It grows by a factor of 1.5 with each attempt.
 const RETRY_PAUSE_MS: i64 = 500;
-/// Longest pause between attempts.
+/// Maximum backoff between attempts.
 const RETRY_PAUSE_MS_MAX: i64 = 60_000;
 
-/// How often it is checked whether what a target was told can be forgotten.
+/// Interval at which an expired notification log entry is checked again for deletion.
 const NOTIFIED_CHECK_MS: i64 = 3_600_000;
 
-/// What a tenant can choose besides Alertmanager's configuration.
+/// Per-tenant notifier settings that are not part of the Alertmanager configuration.
 #[derive(Clone, Debug)]
 pub struct NotifierSettings {
-    /// Whether an alert that ends under a silence is reported to those who were told that it fires. Alertmanager never
-    /// does, which leaves incidents open.
+    /// Whether an alert that resolves while silenced is reported to the targets that were notified of it
+    /// firing. Alertmanager never does this, which leaves incidents open.
     pub resolve_silenced: bool,
-    /// Notifications per second for each target that people read, in the long run. Services get 50 times as many.
+    /// Sustained rate limit, in notifications per second, for each chat or email target. The limit for
+    /// webhooks and incident services is 50 times higher.
     pub per_second: u32,
-    /// Notifications for each such target at once.
+    /// Burst size of that rate limit.
     pub burst: u32,
 }
 
@@ -57,66 +60,67 @@ impl Default for NotifierSettings {
     }
 }
 
-/// An alert as a rule or a client reports it.
+/// An alert as posted by a rule or a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PostedAlert {
-    /// What identifies it.
+    /// The labels that identify the alert.
     pub labels: LabelSet,
-    /// What describes it.
+    /// The alert's annotations.
     pub annotations: LabelSet,
-    /// When it began, if the sender knows.
+    /// The start time, if the client knows it.
     pub starts_at: Option<TimestampMs>,
-    /// When it ends; without this it ends if it is not posted again for `resolve_timeout`.
+    /// The end time. Without it, the alert resolves unless it is posted again within `resolve_timeout`.
     pub ends_at: Option<TimestampMs>,
-    /// Where its expression can be seen.
+    /// A link to the alert's expression.
     pub generator_url: String,
 }
 
-/// What became of an attempt to deliver.
+/// The outcome of a delivery attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It arrived.
+    /// The notification was delivered.
     Delivered {
-        /// What later notifications of the group need to know, such as the place of the message.
+        /// Data that later notifications of the group need, such as the ID of the posted message.
         receipt: Option<String>,
     },
-    /// It may arrive later.
+    /// The attempt failed and may be retried.
     Retry {
-        /// How long the receiver wants to be left alone.
+        /// The minimum delay that the receiver requested.
         after_ms: Option<i64>,
     },
-    /// It would never arrive; the next look at the group tries a new one.
+    /// The attempt failed permanently. The group's next flush creates a new notification.
     Failed,
 }
 
-/// One tenant's notifier.
+/// The notifier of one tenant.
 ///
 /// ```
 /// # use std::sync::Arc;
 /// # use saturn_model::TimestampMs;
-/// # use saturn_ruler::alertmanager::config::Config;
-/// # use saturn_ruler::alertmanager::notifier::{Notifier, NotifierSettings, Outcome, PostedAlert};
-/// # use saturn_ruler::alertmanager::state::{Change, State};
-/// # fn commit(_: &[Change]) {}
+/// # use saturn_ruler::alertmanager::config::AlertmanagerConfig;
+/// # use saturn_ruler::alertmanager::notifier::{DeliveryOutcome, Notifier, NotifierSettings, PostedAlert};
+/// # use saturn_ruler::alertmanager::state::{NotifierState, StateChange};
+/// # fn commit(_: &[StateChange]) {}
 /// let config = "{route: {receiver: a, group_wait: 0s}, receivers: [{name: a, webhook_configs: [{url: 'http://a'}]}]}";
-/// let config = Arc::new(Config::read(config)?);
-/// let mut notifier = Notifier::new(config, NotifierSettings::default(), State::from_rows([]));
+/// let config = Arc::new(AlertmanagerConfig::parse(config)?);
+/// let mut notifier = Notifier::new(config, NotifierSettings::default(), NotifierState::from_records([]));
 ///
 /// let now = TimestampMs(1_700_000_000_000);
 /// let alert = PostedAlert { labels: [("alertname".into(), "Down".into())].into(), ..PostedAlert::default() };
 /// let changes = notifier.receive(now, [alert]);
-/// commit(&changes); // Without a commit, `changes` is dropped, and nothing has happened.
+/// commit(&changes); // If the commit fails, drop `changes`: the notifier is unchanged.
 /// notifier.apply(changes);
 ///
 /// assert_eq!(notifier.next_wake(), Some(now)); // The server sleeps until then.
 /// let changes = notifier.tick(now);
-/// commit(&changes); // "This will be sent."
+/// commit(&changes); // Records the pending deliveries.
 /// notifier.apply(changes);
 ///
 /// for delivery in notifier.take_deliveries(now) {
-///     // Send what `payloads::render` makes of it, and let `payloads::judge` read the answer.
-///     let changes = notifier.outcome(now, &delivery.id, &Outcome::Delivered { receipt: None });
-///     commit(&changes); // "This was sent."
+///     // Send the result of `payloads::render`, and pass the response to `payloads::classify_response`.
+///     let outcome = DeliveryOutcome::Delivered { receipt: None };
+///     let changes = notifier.record_outcome(now, &delivery.id, &outcome);
+///     commit(&changes); // Records that the notification was delivered.
 ///     notifier.apply(changes);
 /// }
 /// # Ok::<(), saturn_ruler::alertmanager::config::InvalidConfig>(())
@@ -127,44 +131,45 @@ pub struct Notifier {
     routes: RouteTree,
     settings: NotifierSettings,
     state: State,
-    /// Notifications that this node is sending. A node that takes over begins with none.
+    /// Ids of the deliveries that this node is sending. The set is empty after a failover.
     in_flight: BTreeSet<String>,
 }
 
 impl Notifier {
-    /// A notifier over committed rows. After a change of the configuration, commit what [`Notifier::regroup`] returns.
+    /// Creates a notifier from committed records. If the configuration has changed, commit the changes from
+    /// [`Notifier::regroup`].
     pub fn new(config: Arc<Config>, settings: NotifierSettings, state: State) -> Self {
         let routes = RouteTree::new(&config);
         Self { config, routes, settings, state, in_flight: BTreeSet::new() }
     }
 
-    /// Takes another configuration; commit what [`Notifier::regroup`] returns then.
+    /// Replaces the configuration. Afterwards, commit the changes from [`Notifier::regroup`].
     pub fn configure(&mut self, config: Arc<Config>, settings: NotifierSettings) {
         self.routes = RouteTree::new(&config);
         (self.config, self.settings) = (config, settings);
     }
 
-    /// The configuration.
+    /// The current configuration.
     pub fn config(&self) -> &Config {
         &self.config
     }
 
-    /// The routes of the configuration.
+    /// The routing tree of the configuration.
     pub fn routes(&self) -> &RouteTree {
         &self.routes
     }
 
-    /// The committed rows.
+    /// The committed state.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// Makes committed changes.
+    /// Applies committed changes.
     pub fn apply(&mut self, changes: impl IntoIterator<Item = Change>) {
         for change in changes {
             match &change {
                 Change::Delete(Key::Delivery(id)) => drop(self.in_flight.remove(id)),
-                // Its last attempt is over.
+                // A rewritten delivery means that its attempt has ended.
                 Change::Put(Record::Delivery(delivery)) => drop(self.in_flight.remove(&delivery.id)),
                 _ => {}
             }
@@ -172,7 +177,8 @@ impl Notifier {
         }
     }
 
-    /// When to call [`Notifier::tick`] and [`Notifier::take_deliveries`] next; in the past: now.
+    /// Returns when to call [`Notifier::tick`] and [`Notifier::take_deliveries`] next. A time in the past
+    /// means immediately.
     pub fn next_wake(&self) -> Option<TimestampMs> {
         let draft = Draft::new(&self.state);
         let waiting = draft.deliveries().filter(|delivery| !self.in_flight.contains(&delivery.id));
@@ -180,8 +186,8 @@ impl Notifier {
         waiting.map(|delivery| delivery.next_attempt).chain(due).min()
     }
 
-    /// The committed notifications for which it is time. Each is returned once: the server sends it and must report the
-    /// outcome, because its group waits for that.
+    /// Returns the committed deliveries that are due, each only once. The server must send each one and
+    /// report its outcome, because the group is not flushed again until then.
     pub fn take_deliveries(&mut self, now: TimestampMs) -> Vec<Delivery> {
         let draft = Draft::new(&self.state);
         let is_due =
@@ -191,7 +197,7 @@ impl Notifier {
         due
     }
 
-    /// Looks at the groups and forgets what is old.
+    /// Flushes the groups that are due and deletes expired records.
     pub fn tick(&self, now: TimestampMs) -> Vec<Change> {
         let mut draft = Draft::new(&self.state);
         let mut flush = flush::Flush::new(self, now);
@@ -205,7 +211,7 @@ impl Notifier {
         draft.into_changes()
     }
 
-    /// Takes in alerts that fire or are over.
+    /// Processes posted alerts, both firing and resolved.
     pub fn receive(&self, now: TimestampMs, alerts: impl IntoIterator<Item = PostedAlert>) -> Vec<Change> {
         let mut draft = Draft::new(&self.state);
         for posted in alerts {
@@ -215,7 +221,8 @@ impl Notifier {
             let was_firing = old.is_some_and(|old| !old.is_resolved(now));
             let alert = merge(old, new, now);
             if alert.is_resolved(now) && alert.groups.is_empty() {
-                // Senders repeat for a while that an alert is over. Everybody who has to know it does.
+                // Clients keep resending a resolved alert for a while. No group still needs to report this
+                // one.
                 continue;
             }
             if !alert.is_resolved(now) && !was_firing {
@@ -240,7 +247,7 @@ impl Notifier {
         }
     }
 
-    /// Stores an alert and, while it fires, puts it into its groups.
+    /// Stores an alert and, if it is firing, adds it to its groups.
     fn put_alert(&self, draft: &mut Draft<'_>, mut alert: Alert, now: TimestampMs) {
         if !alert.is_resolved(now) {
             for route in self.routes.matching(&alert.labels) {
@@ -252,8 +259,8 @@ impl Notifier {
         draft.put(Record::Alert(alert));
     }
 
-    /// Sorts all alerts into the groups of the present configuration. What targets were told stays known, so that nothing
-    /// is said twice.
+    /// Reassigns all alerts to the groups of the current configuration. The notification log is kept, so that
+    /// no notification is sent twice.
     pub fn regroup(&self, now: TimestampMs) -> Vec<Change> {
         let mut draft = Draft::new(&self.state);
         let mut kept = BTreeSet::new();
@@ -265,7 +272,8 @@ impl Notifier {
             alert.groups.clear();
             for route in self.routes.matching(&alert.labels) {
                 let mut group = join_group(&draft, route, &alert, now);
-                // A new receiver must not wait for the interval of the one before it.
+                // A new receiver must not wait for the group interval that started with the previous
+                // receiver.
                 let interval_ms =
                     if self.has_told(&draft, route, &group) { route.group_interval_ms } else { 0 };
                 let latest = TimestampMs(now.0.saturating_add(interval_ms.max(route.group_wait_ms)));
@@ -288,7 +296,7 @@ impl Notifier {
         draft.into_changes()
     }
 
-    /// Whether the receiver of a route has heard of a group by each of its ways.
+    /// Whether every integration of the route's receiver has been notified about the group.
     fn has_told(&self, draft: &Draft<'_>, route: &RouteNode, group: &Group) -> bool {
         let mut ways =
             self.config.receiver(&route.receiver).into_iter().flat_map(|receiver| &receiver.integrations);
@@ -302,7 +310,7 @@ impl Notifier {
         })
     }
 
-    /// Takes in what became of an attempt.
+    /// Records the outcome of a delivery attempt.
     pub fn outcome(&self, now: TimestampMs, id: &str, outcome: &Outcome) -> Vec<Change> {
         let mut draft = Draft::new(&self.state);
         let Some(mut delivery) = draft.delivery(id).cloned() else {
@@ -325,7 +333,8 @@ impl Notifier {
         draft.into_changes()
     }
 
-    /// Makes or changes a silence: its id, and what has to be committed. `new_id`, a UUID, is taken if it needs one.
+    /// Creates or updates a silence. Returns its id and the changes to commit. `new_id`, a UUID, is used if a
+    /// new silence is created.
     pub fn set_silence(
         &self,
         now: TimestampMs,
@@ -335,13 +344,14 @@ impl Notifier {
         silencing::set(&self.state, now, wanted, new_id)
     }
 
-    /// Ends a silence.
+    /// Expires a silence.
     pub fn expire_silence(&self, now: TimestampMs, id: &str) -> Result<Vec<Change>, SilenceError> {
         silencing::expire(&self.state, now, id)
     }
 
-    /// Notes that somebody takes care of a group or an alert: until they are done, repeats stop. New alerts and the end are
-    /// reported all the same. None if there is nothing to take care of.
+    /// Acknowledges a group or an alert, which suppresses repeat notifications until the acknowledgement
+    /// ends. New alerts and resolutions are still reported. Returns `None` if the group does not exist or the
+    /// alert is not firing.
     pub fn acknowledge(&self, acknowledgement: Acknowledgement) -> Option<Vec<Change>> {
         let mut draft = Draft::new(&self.state);
         let exists = match &acknowledgement.subject {
@@ -355,7 +365,8 @@ impl Notifier {
     }
 }
 
-/// The group that an alert joins on a route. A new one waits for others, unless the alert has waited long enough.
+/// Returns the group that an alert joins on a route. A new group waits for `group_wait`, unless the alert is
+/// already older than that.
 fn join_group(draft: &Draft<'_>, route: &RouteNode, alert: &Alert, now: TimestampMs) -> Group {
     let labels = route.group_labels(&alert.labels);
     let id = format!("{}:{}", route.id, format_labels(&labels));
@@ -374,7 +385,8 @@ fn join_group(draft: &Draft<'_>, route: &RouteNode, alert: &Alert, now: Timestam
     group
 }
 
-/// Merges an alert with what was known of it. Times that overlap are one alert, which began with the first.
+/// Merges a posted alert with its stored version. If their time ranges overlap, they are one alert with the
+/// earlier start time.
 fn merge(old: Option<&Alert>, mut new: Alert, now: TimestampMs) -> Alert {
     let Some(old) = old else {
         return new;
@@ -385,7 +397,7 @@ fn merge(old: Option<&Alert>, mut new: Alert, now: TimestampMs) -> Alert {
         return new;
     }
     new.starts_at = new.starts_at.min(old.starts_at);
-    // A later end that somebody announced counts, a guess does not.
+    // A later end time is kept if it was explicit, but not if it came from `resolve_timeout`.
     let keeps_end = if new.is_resolved(now) { old.is_resolved(now) } else { !old.times_out };
     if keeps_end {
         new.ends_at = new.ends_at.max(old.ends_at);
@@ -393,7 +405,8 @@ fn merge(old: Option<&Alert>, mut new: Alert, now: TimestampMs) -> Alert {
     new
 }
 
-/// The pause before the next attempt, spread by half around its length so that receivers do not get all repeats at once.
+/// The backoff before the next attempt, with 50% jitter either way so that retries do not reach a receiver
+/// all at once.
 fn retry_pause_ms(delivery: &Delivery) -> i64 {
     let mut pause = RETRY_PAUSE_MS;
     for _ in 0..delivery.attempts.min(20) {
@@ -404,7 +417,7 @@ fn retry_pause_ms(delivery: &Delivery) -> i64 {
     pause / 2 + pause * spread / 1000
 }
 
-/// Ends a notification. `arrived` holds the receipt, if there is one; none at all: it failed.
+/// Completes a delivery. `delivered` is `None` if it failed, and otherwise holds the optional receipt.
 fn finish(draft: &mut Draft<'_>, delivery: &Delivery, now: TimestampMs, arrived: Option<Option<&String>>) {
     draft.delete(Key::Delivery(delivery.id.clone()));
     for report in &delivery.reports {
@@ -423,7 +436,7 @@ fn finish(draft: &mut Draft<'_>, delivery: &Delivery, now: TimestampMs, arrived:
     }
 }
 
-/// Remembers what a target was told.
+/// Writes an entry to the notification log.
 fn log(draft: &mut Draft<'_>, mut notified: Notified, now: TimestampMs) {
     let lifetime = notified.expires_at.0 - notified.at.0;
     notified.at = now;
@@ -431,8 +444,8 @@ fn log(draft: &mut Draft<'_>, mut notified: Notified, now: TimestampMs) {
     draft.put(Record::Notified(notified));
 }
 
-/// Forgets what a target was told, unless the group is still there: it may be silenced or acknowledged for long, and its end
-/// has to reach those who know of its beginning.
+/// Deletes an expired notification log entry, unless its group still exists. A group may be silenced or
+/// acknowledged for a long time, and its resolution must reach the targets that were notified of it firing.
 fn forget(draft: &mut Draft<'_>, group_key: &str, target: &Target, now: TimestampMs) {
     match draft.notified(group_key, target).cloned() {
         Some(mut notified) if draft.group(&notified.group).is_some() => {
@@ -443,7 +456,8 @@ fn forget(draft: &mut Draft<'_>, group_key: &str, target: &Target, now: Timestam
     }
 }
 
-/// Once a group has nothing under way: forgets the alerts whose end everybody knows, and the group with the last of them.
+/// Completes a flush once the group has no pending deliveries. Removes the alerts whose resolution was
+/// delivered to all targets, and deletes the group if it is then empty.
 fn end_flush(draft: &mut Draft<'_>, mut group: Group) {
     if !group.deliveries.is_empty() {
         draft.put(Record::Group(group));
@@ -452,7 +466,7 @@ fn end_flush(draft: &mut Draft<'_>, mut group: Group) {
     let reported = std::mem::take(&mut group.reporting);
     if !std::mem::take(&mut group.failed) {
         for (id, ends_at) in reported {
-            // An alert that was posted again meanwhile is not over yet.
+            // An alert that was posted again in the meantime stays in the group.
             if let Some(alert) = draft.alert(id).filter(|alert| alert.ends_at == ends_at) {
                 let mut alert = alert.clone();
                 alert.groups.remove(&group.id);
@@ -468,7 +482,7 @@ fn end_flush(draft: &mut Draft<'_>, mut group: Group) {
     }
 }
 
-/// Stores an alert that left a group; without any group it is gone.
+/// Stores an alert that has left a group, or deletes it if it has no groups left.
 fn leave(draft: &mut Draft<'_>, id: AlertId, alert: Alert) {
     if alert.groups.is_empty() {
         draft.delete(Key::Acknowledgement(Subject::Alert(id)));

@@ -1,7 +1,7 @@
-//! What receivers get: HTTP requests and mails, and what their answers mean.
+//! Renders notifications as HTTP requests or emails, and classifies the receivers' responses.
 //!
-//! Pure functions from a committed notification: rendered again, on any node, it is the same. Secrets are in the requests, and
-//! neither in errors nor in what `Debug` prints.
+//! Rendering is a pure function of a committed delivery, so it gives the same result on every node. Secrets
+//! appear in the requests, but never in errors or `Debug` output.
 
 use std::collections::BTreeMap;
 
@@ -26,60 +26,60 @@ mod webhook;
 pub use answers::{Answer, Verdict, judge};
 pub use mail::Mail;
 
-/// What a notification becomes.
+/// A rendered notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// Requests, to be made one after the other while they succeed.
+    /// HTTP requests to send in order, stopping at the first failure.
     Http(Vec<HttpRequest>),
-    /// A mail.
+    /// An email.
     Mail(Box<Mail>),
 }
 
-/// A request to a receiver.
+/// An HTTP request to a receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpRequest {
     /// `POST` or `PUT`.
     pub method: &'static str,
-    /// The address; many hold a key.
+    /// The URL. It is secret because it often contains a key.
     pub url: Secret,
-    /// Names and values.
+    /// Header names and values.
     pub headers: Vec<(String, Secret)>,
-    /// The body, as JSON; some hold a key too.
+    /// The JSON body. It is secret because it may contain a key.
     pub body: Secret,
-    /// Longest time for it, if the receiver has a limit of its own.
+    /// The request timeout, if the receiver configures one.
     pub timeout_ms: Option<i64>,
 }
 
-/// Why there is nothing to send. Another attempt would fail the same way.
+/// An error from rendering a notification. It is permanent: a retry would fail the same way.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PayloadError {
-    /// A template of the receiver fails.
+    /// A template of the receiver failed.
     #[error("cannot expand the template of {field}: {source}")]
     Template {
-        /// The key in the configuration.
+        /// The configuration key of the template.
         field: &'static str,
-        /// What is wrong.
+        /// The template error.
         source: TemplateError,
     },
-    /// The configuration gives no valid request.
+    /// The configuration does not produce a valid request.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// What all notifications of a tenant need.
+/// Inputs for rendering that do not come from the notification itself.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
     /// The tenant's templates.
     pub templates: &'a NotificationTemplates,
-    /// Where users reach the server, without a slash at the end.
+    /// The server's external URL, without a trailing slash.
     pub external_url: &'a str,
-    /// Where a person says that they take care of the alerts; empty if there is no such place.
+    /// The acknowledgement link; empty if there is none.
     pub acknowledge_url: &'a str,
     /// The time of the attempt.
     pub now: TimestampMs,
 }
 
-/// Makes what a receiver gets.
+/// Renders a delivery for an integration.
 pub fn render(
     integration: &Integration,
     delivery: &Delivery,
@@ -110,7 +110,7 @@ pub fn render(
     Ok(Payload::Http(requests.into_iter().map(|request| request.finish(&http, &delivery.id)).collect()))
 }
 
-/// What templates see. Reports that were joined look like one group with the alerts of all.
+/// Builds the template data. Combined notifications appear as one group with all their alerts.
 fn data(delivery: &Delivery, context: Context<'_>) -> Data {
     let mut reports = delivery.reports.iter();
     let Some(first) = reports.next() else {
@@ -147,13 +147,13 @@ fn alert(reported: &ReportedAlert) -> Alert {
     }
 }
 
-/// Expands the texts of a receiver.
+/// Expands the templates of a receiver for one delivery.
 struct Render<'a> {
     context: Context<'a>,
     data: &'a Data,
     delivery: &'a Delivery,
     group_key: &'a str,
-    /// What the target answered to the group's first message.
+    /// The receipt from the first message of the group.
     receipt: Option<&'a str>,
 }
 
@@ -171,7 +171,7 @@ impl Render<'_> {
         expanded.map_err(|source| PayloadError::Template { field, source })
     }
 
-    /// Expands a secret, of which an error must not show anything.
+    /// Expands a secret template. Errors reveal nothing of its content.
     fn secret(&self, field: &'static str, credential: &Credential) -> Result<Secret, PayloadError> {
         let text = self.text(field, credential.value.reveal()).map_err(|_| {
             PayloadError::Invalid(format!("cannot expand the template of {field}, which is secret"))
@@ -182,7 +182,8 @@ impl Render<'_> {
         Ok(Secret::new(text.trim()))
     }
 
-    /// Expands all texts in a value. What they give is read as YAML: `{{ len .Alerts }}` becomes a number.
+    /// Expands every string in a JSON value. Each result is parsed as YAML, so `{{ len .Alerts }}` becomes a
+    /// number.
     fn json(
         &self,
         field: &'static str,
@@ -210,7 +211,7 @@ impl Render<'_> {
         })
     }
 
-    /// What identifies the group for a service that keeps an incident open.
+    /// The key that identifies the group's incident in an incident service.
     fn incident_key(&self) -> String {
         Sha256::digest(self.group_key.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
     }
@@ -234,7 +235,7 @@ impl HttpRequest {
         self
     }
 
-    /// Adds the headers that all requests have. The id tells a receiver that it has seen a notification before.
+    /// Adds the headers common to all requests. The idempotency key lets a receiver detect duplicates.
     fn finish(mut self, http: &HttpClient, id: &str) -> Self {
         let mut add = |name: &str, value: Secret| self.headers.push((name.to_owned(), value));
         add("Content-Type", Secret::new("application/json"));
@@ -253,7 +254,7 @@ impl HttpRequest {
     }
 }
 
-/// The first characters of a text; the last is `…` if there were more.
+/// Truncates a string to `characters_max` characters, ending in `…` if it was longer.
 fn shorten(text: String, characters_max: usize) -> String {
     if text.chars().count() <= characters_max {
         return text;
@@ -261,7 +262,7 @@ fn shorten(text: String, characters_max: usize) -> String {
     text.chars().take(characters_max - 1).chain(['…']).collect()
 }
 
-/// Those pairs whose text is not empty.
+/// Collects the pairs with non-empty values into a JSON map.
 fn present<const N: usize>(pairs: [(&'static str, String); N]) -> BTreeMap<&'static str, serde_json::Value> {
     pairs.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name, text.into())).collect()
 }

@@ -1,4 +1,4 @@
-//! Which routes an alert takes, and which group it joins there.
+//! The routing tree: matches alerts to routes and computes their group keys.
 
 use std::collections::BTreeSet;
 
@@ -7,36 +7,36 @@ use saturn_promql::quote;
 use super::config::{Config, Route};
 use super::matchers::{LabelSet, Matcher, format_matchers};
 
-/// The routes of a configuration with everything that they inherit, the root first.
+/// All routes of a configuration, with inherited settings resolved. The root comes first.
 #[derive(Clone, Debug)]
 pub struct RouteTree {
     routes: Vec<RouteNode>,
 }
 
-/// A route with everything that it inherits.
+/// A route with its inherited settings resolved.
 #[derive(Clone, Debug)]
 pub struct RouteNode {
-    /// The matchers from the root to here, as the keys of groups begin: `{}/{team="db"}`.
+    /// The matchers from the root to this route, such as `{}/{team="db"}`. Group keys start with it.
     pub key: String,
-    /// The same with the places of the routes: no other route has it.
+    /// Like `key`, but with the index of each route among its siblings, which makes it unique.
     pub id: String,
-    /// Who is notified.
+    /// The name of the receiver.
     pub receiver: String,
-    /// The labels that make a group.
+    /// The labels to group alerts by.
     pub group_by: BTreeSet<String>,
-    /// Whether each label set is a group of its own.
+    /// Whether to group by all labels, so that each label set is its own group.
     pub group_by_all: bool,
-    /// How long a new group waits.
+    /// Delay before the first notification of a new group.
     pub group_wait_ms: i64,
-    /// How often a group is looked at.
+    /// Interval between flushes of a group.
     pub group_interval_ms: i64,
-    /// How long nothing new stays unsaid.
+    /// Time after which an unchanged notification is repeated.
     pub repeat_interval_ms: i64,
-    /// Names of the times in which nothing is sent.
+    /// Names of the time intervals during which the route is muted.
     pub mute_time_intervals: Vec<String>,
-    /// Names of the times outside of which nothing is sent.
+    /// Names of the time intervals outside of which the route is muted.
     pub active_time_intervals: Vec<String>,
-    /// Labels for the templates of receivers.
+    /// Labels that are passed to the receiver's templates.
     pub labels: LabelSet,
     matchers: Vec<Matcher>,
     continues: bool,
@@ -44,7 +44,7 @@ pub struct RouteNode {
 }
 
 impl RouteTree {
-    /// The routes of a configuration.
+    /// Builds the routing tree of a configuration.
     pub fn new(config: &Config) -> Self {
         let defaults = RouteNode {
             key: String::new(),
@@ -104,19 +104,19 @@ impl RouteTree {
         &self.routes
     }
 
-    /// The route of this id.
+    /// Looks up a route by id.
     pub fn find(&self, id: &str) -> Option<&RouteNode> {
         self.routes.iter().find(|route| route.id == id)
     }
 
-    /// The routes that an alert takes, in order; at least the root.
+    /// Returns the routes that match an alert, in order. The root matches if no other route does.
     pub fn matching(&self, labels: &LabelSet) -> Vec<&RouteNode> {
         let mut found = Vec::new();
         self.collect(0, labels, &mut found);
         found
     }
 
-    /// Adds what matches at or below a route; whether anything does.
+    /// Adds the matching routes of the subtree at `at` to `found`. Returns whether there were any.
     fn collect<'a>(&'a self, at: usize, labels: &LabelSet, found: &mut Vec<&'a RouteNode>) -> bool {
         let node = &self.routes[at];
         if !node.matchers.iter().all(|matcher| matcher.matches(labels)) {
@@ -136,7 +136,7 @@ impl RouteTree {
 }
 
 impl RouteNode {
-    /// The labels of the group that an alert joins.
+    /// The labels of the group that an alert with `labels` belongs to.
     pub fn group_labels(&self, labels: &LabelSet) -> LabelSet {
         let belongs = |name: &String| self.group_by_all || self.group_by.contains(name);
         labels
@@ -146,13 +146,13 @@ impl RouteNode {
             .collect()
     }
 
-    /// The key of a group, by which receivers know it: `{}/{team="db"}:{alertname="X"}`.
+    /// The group key that receivers see, such as `{}/{team="db"}:{alertname="X"}`.
     pub fn group_key(&self, group_labels: &LabelSet) -> String {
         format!("{}:{}", self.key, format_labels(group_labels))
     }
 }
 
-/// Writes labels as a group key has them: `{a="1", b="2"}`.
+/// Formats labels as in a group key: `{a="1", b="2"}`.
 pub(crate) fn format_labels(labels: &LabelSet) -> String {
     let written: Vec<String> =
         labels.iter().map(|(name, value)| format!("{name}={}", quote(value))).collect();

@@ -1,46 +1,46 @@
-//! Silences: alerts that match one are not notified while it is active.
+//! Silences, which suppress notifications for matching alerts while they are active.
 
 use saturn_model::TimestampMs;
 use serde::{Deserialize, Serialize};
 
 use super::matchers::{LabelSet, Matcher};
 
-/// How long an expired silence can still be seen.
+/// How long an expired silence is retained.
 const RETENTION_MS: i64 = 120 * 3_600_000;
 
-/// Alerts that nobody wants to hear of for a while.
+/// A silence: suppresses notifications for matching alerts during a time range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Silence {
     /// A UUID.
     pub id: String,
-    /// What an alert must match; all must hold.
+    /// The matchers. An alert must satisfy all of them.
     pub matchers: Vec<Matcher>,
-    /// When it begins.
+    /// The start time.
     pub starts_at: TimestampMs,
-    /// When it ends.
+    /// The end time.
     pub ends_at: TimestampMs,
-    /// When it was changed last.
+    /// The time of the last update.
     pub updated_at: TimestampMs,
-    /// Who made it.
+    /// The author.
     pub created_by: String,
-    /// Why.
+    /// The reason for the silence.
     pub comment: String,
 }
 
-/// Where a silence is in its life.
+/// The lifecycle state of a silence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SilenceState {
-    /// It silences.
+    /// The silence is in effect.
     Active,
-    /// It will.
+    /// The silence has not started yet.
     Pending,
-    /// It did.
+    /// The silence has ended.
     Expired,
 }
 
 impl Silence {
-    /// Where it is in its life.
+    /// The state of the silence at `now`.
     pub fn state(&self, now: TimestampMs) -> SilenceState {
         if now < self.starts_at {
             SilenceState::Pending
@@ -51,7 +51,7 @@ impl Silence {
         }
     }
 
-    /// Whether it silences an alert with these labels.
+    /// Whether the silence is active and matches these labels.
     pub fn silences(&self, labels: &LabelSet, now: TimestampMs) -> bool {
         self.state(now) == SilenceState::Active && self.matchers.iter().all(|matcher| matcher.matches(labels))
     }
@@ -60,10 +60,10 @@ impl Silence {
         TimestampMs(self.ends_at.0.saturating_add(RETENTION_MS))
     }
 
-    /// Whether it can become `new` without a change of what it did in the past.
+    /// Whether the silence can be updated in place to `new`, which must not change its effect in the past.
     pub(super) fn can_become(&self, new: &Self, now: TimestampMs) -> bool {
         let in_time = match self.state(now) {
-            // Clients send back whole seconds.
+            // Clients send the start time back in whole seconds.
             SilenceState::Active => self.starts_at.0 / 1000 == new.starts_at.0 / 1000 && new.ends_at >= now,
             SilenceState::Pending => new.starts_at >= now,
             SilenceState::Expired => false,

@@ -1,7 +1,7 @@
-//! What a notifier remembers, as rows that a server commits before it acts on them.
+//! The notifier's state: records that the server commits before it acts on them.
 //!
-//! The state changes only by [`Change`]s. Whoever wants one computes it on a [`Draft`], which leaves the state as it is:
-//! what could not be committed has then never happened.
+//! The state changes only through [`StateChange`]s. They are computed in a [`StateTransaction`], which does
+//! not modify the state, so a failed commit has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,112 +11,112 @@ use serde::{Deserialize, Serialize};
 use super::matchers::LabelSet;
 use super::silences::Silence;
 
-/// What identifies an alert: the fingerprint of its labels.
+/// The id of an alert: the fingerprint of its labels.
 pub type AlertId = u64;
 
-/// An alert as it was posted last.
+/// The most recently posted version of an alert.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
-    /// What identifies it.
+    /// The labels that identify the alert.
     pub labels: LabelSet,
-    /// What describes it.
+    /// The alert's annotations.
     pub annotations: LabelSet,
-    /// When it began.
+    /// The start time.
     pub starts_at: TimestampMs,
-    /// When it ends: it is resolved from then on.
+    /// The end time, from which the alert counts as resolved.
     pub ends_at: TimestampMs,
-    /// When it was posted last.
+    /// The time at which the alert was last posted.
     pub updated_at: TimestampMs,
-    /// Whether its end is a guess, because it was posted without one.
+    /// Whether the end time comes from `resolve_timeout`, because the alert was posted without one.
     pub times_out: bool,
-    /// Where its expression can be seen.
+    /// A link to the alert's expression.
     pub generator_url: String,
-    /// The groups that still have to report it.
+    /// Ids of the groups that still have to report the alert.
     pub groups: BTreeSet<String>,
 }
 
 impl Alert {
-    /// Whether it is over.
+    /// Whether the alert is resolved at `now`.
     pub fn is_resolved(&self, now: TimestampMs) -> bool {
         self.ends_at <= now
     }
 }
 
-/// Alerts that are notified together.
+/// An aggregation group: alerts that are notified together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// The route's id and the labels.
+    /// The route id followed by the group labels.
     pub id: String,
-    /// What receivers know it by; groups of two routes may have the same.
+    /// The group key that receivers see. Groups of two different routes may share it.
     pub key: String,
-    /// The id of its route.
+    /// The id of the group's route.
     pub route: String,
-    /// The labels that its alerts have in common.
+    /// The group labels.
     pub labels: LabelSet,
-    /// When it is looked at next.
+    /// The time of the next flush.
     pub next_flush: TimestampMs,
-    /// Whether it was looked at before.
+    /// Whether the group has been flushed before.
     pub flushed: bool,
-    /// The notifications under way; the group is not looked at before they are done.
+    /// Ids of the pending deliveries. The group is not flushed again until they finish.
     pub deliveries: BTreeSet<String>,
-    /// Resolved alerts that they report, with their ends.
+    /// The resolved alerts that the pending deliveries report, with their end times.
     pub reporting: BTreeMap<AlertId, TimestampMs>,
-    /// Whether one of them failed.
+    /// Whether a delivery of the current flush has failed.
     pub failed: bool,
 }
 
-/// One of a receiver's ways to be notified, such as the first webhook: `webhook`, 0.
+/// Identifies one integration of a receiver, such as its first webhook: `webhook`, 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Target {
     /// The receiver's name.
     pub receiver: String,
-    /// The kind of its integration.
+    /// The integration type.
     pub kind: String,
-    /// The place among those of the same kind.
+    /// The index among the receiver's integrations of that type.
     pub index: usize,
 }
 
-/// What a target was told last about a group.
+/// An entry of the notification log: the last notification that a target received about a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notified {
     /// The group's key.
     pub group_key: String,
     /// The group's id.
     pub group: String,
-    /// Who was told.
+    /// The notified target.
     pub target: Target,
-    /// When.
+    /// The time of the notification.
     pub at: TimestampMs,
-    /// When this is forgotten.
+    /// The time at which the entry expires.
     pub expires_at: TimestampMs,
-    /// Alerts that were said to fire.
+    /// The alerts that were reported as firing.
     pub firing: BTreeSet<AlertId>,
-    /// Alerts that were said to be over.
+    /// The alerts that were reported as resolved.
     pub resolved: BTreeSet<AlertId>,
-    /// Alerts that an earlier notification said to fire, and that were silenced since.
+    /// Alerts that an earlier notification reported as firing and that have since been silenced.
     pub held: BTreeSet<AlertId>,
-    /// What the target answered, if a later notification needs it: the place of a message that can be changed.
+    /// Data from the target's response that later notifications need, such as the ID of a message to update.
     pub receipt: Option<String>,
 }
 
-/// Why a notification is sent.
+/// The reason for sending a notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
-    /// The target was told nothing of this group, or that all is well.
+    /// The target has not been notified about this group, or was last notified that all alerts resolved.
     First,
-    /// An alert fires that the target does not know.
+    /// An alert is firing that the target has not been notified about.
     NewAlerts,
-    /// An alert is over, others fire.
+    /// Some alerts have resolved while others are still firing.
     SomeResolved,
-    /// All alerts are over.
+    /// All alerts have resolved.
     AllResolved,
-    /// Nothing changed for long.
+    /// Nothing has changed, but the repeat interval has elapsed.
     Repeat,
 }
 
 impl Reason {
-    /// The words that receivers see.
+    /// The description that receivers see.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::First => "first notification",
@@ -128,22 +128,22 @@ impl Reason {
     }
 }
 
-/// An alert as a notification reports it.
+/// An alert as it appears in a notification.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedAlert {
-    /// What identifies it.
+    /// The labels that identify the alert.
     pub labels: LabelSet,
-    /// What describes it.
+    /// The alert's annotations.
     pub annotations: LabelSet,
-    /// When it began.
+    /// The start time.
     pub starts_at: TimestampMs,
-    /// When it ended, if it is over.
+    /// The end time, if the alert is resolved.
     pub resolved_at: Option<TimestampMs>,
-    /// Where its expression can be seen.
+    /// A link to the alert's expression.
     pub generator_url: String,
 }
 
-/// The part of a notification that is about one group.
+/// A notification about one group for one target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// The group's id.
@@ -152,68 +152,68 @@ pub struct Report {
     pub group_labels: LabelSet,
     /// Labels of the route, for templates.
     pub route_labels: LabelSet,
-    /// Why it is sent.
+    /// The reason for the notification.
     pub reason: Reason,
-    /// What is sent.
+    /// The alerts to report.
     pub alerts: Vec<ReportedAlert>,
-    /// What becomes true once it arrived.
+    /// The notification log entry to write after a successful delivery.
     pub notified: Notified,
 }
 
-/// A notification that has to arrive.
+/// A pending delivery of notifications to a target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
-    /// The same at every attempt, on every node: receivers can tell a repeat by it.
+    /// An id that is the same on every attempt and every node, so that receivers can detect duplicates.
     pub id: String,
-    /// Who gets it.
+    /// The target to notify.
     pub target: Target,
-    /// What it says: one report, or several that were joined because there were too many.
+    /// The notifications: usually one, or several that were combined because of the rate limit.
     pub reports: Vec<Report>,
-    /// Attempts that failed.
+    /// The number of failed attempts.
     pub attempts: u32,
-    /// When it is tried next.
+    /// The time of the next attempt.
     pub next_attempt: TimestampMs,
-    /// When to stop retrying after failed attempts.
+    /// The time after which a failed attempt is no longer retried.
     pub deadline: TimestampMs,
 }
 
-/// What somebody takes care of.
+/// The group or alert that an acknowledgement applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Subject {
-    /// All alerts of a group, by its id.
+    /// All alerts of the group with this id.
     Group(String),
     /// One alert.
     Alert(AlertId),
 }
 
-/// Somebody takes care: there are no repeats until they are done.
+/// An acknowledgement of a group or an alert. It suppresses repeat notifications while it lasts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acknowledgement {
-    /// What they take care of.
+    /// The acknowledged group or alert.
     pub subject: Subject,
-    /// Who.
+    /// The user who acknowledged it.
     pub by: String,
-    /// What they say.
+    /// The user's comment.
     pub comment: String,
-    /// Since when.
+    /// The time of the acknowledgement.
     pub at: TimestampMs,
-    /// Until when at most.
+    /// The time at which the acknowledgement expires at the latest.
     pub until: TimestampMs,
 }
 
-/// How many notifications a target may still get at once, in thousandths. Less than 0: some are waiting.
+/// Token bucket that limits the notification rate of one target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Budget {
-    /// Whose.
+    /// The rate-limited target.
     pub target: Target,
-    /// How many there were.
+    /// The tokens left at `at`, in thousandths. A negative value means that notifications are waiting.
     pub millis: i64,
-    /// When.
+    /// The time of the last update.
     pub at: TimestampMs,
 }
 
-/// One row of the state.
+/// One record of the notifier's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Record {
@@ -223,17 +223,17 @@ pub enum Record {
     Silence(Silence),
     /// A group.
     Group(Group),
-    /// What a target knows of a group.
+    /// A notification log entry.
     Notified(Notified),
-    /// A notification under way.
+    /// A pending delivery.
     Delivery(Delivery),
-    /// Somebody takes care.
+    /// An acknowledgement.
     Acknowledgement(Acknowledgement),
-    /// A target's budget.
+    /// A target's token bucket.
     Budget(Budget),
 }
 
-/// What identifies a row.
+/// The key of a [`NotifierRecord`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Key {
@@ -243,18 +243,18 @@ pub enum Key {
     Silence(String),
     /// A group's id.
     Group(String),
-    /// A group's key and a target.
+    /// The group key and target of a notification log entry.
     Notified(String, Target),
-    /// A notification's id.
+    /// A delivery's id.
     Delivery(String),
-    /// What somebody takes care of.
+    /// The subject of an acknowledgement.
     Acknowledgement(Subject),
-    /// Whose budget.
+    /// The target of a token bucket.
     Budget(Target),
 }
 
 impl Record {
-    /// What identifies this row.
+    /// The key of this record.
     pub fn key(&self) -> Key {
         match self {
             Self::Alert(alert) => Key::Alert(crate::template::fingerprint(&alert.labels)),
@@ -267,10 +267,11 @@ impl Record {
         }
     }
 
-    /// When something must happen to this row even if nobody asks.
+    /// The time at which this record must be flushed or expired, if any.
     fn due_at(&self) -> Option<TimestampMs> {
         match self {
-            // A delivery ends only with an outcome. If it expired during a failover, it would be sent again under a new id.
+            // A delivery ends only with an outcome. If it expired during a failover, it would be resent under
+            // a new id.
             Self::Alert(_) | Self::Budget(_) | Self::Delivery(_) => None,
             Self::Silence(silence) => Some(silence.forgotten_at()),
             Self::Group(group) => group.deliveries.is_empty().then_some(group.next_flush),
@@ -280,17 +281,17 @@ impl Record {
     }
 }
 
-/// A row that is written or deleted. Changes are committed together or not at all.
+/// A write or deletion of one record. The changes of one event are committed atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// The row is new, or takes the place of the one with its key.
+    /// Inserts the record, or replaces the record with the same key.
     Put(Record),
-    /// The row is gone.
+    /// Deletes the record.
     Delete(Key),
 }
 
-/// All rows, with indexes that follow from them.
+/// All records of a notifier, with indexes derived from them.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     rows: BTreeMap<Key, Record>,
@@ -299,19 +300,19 @@ pub struct State {
 }
 
 impl State {
-    /// The state of saved rows.
+    /// Builds the state from stored records.
     pub fn from_rows(rows: impl IntoIterator<Item = Record>) -> Self {
         let mut state = Self::default();
         rows.into_iter().for_each(|record| state.apply(Change::Put(record)));
         state
     }
 
-    /// All rows, to save them.
+    /// Iterates over all records.
     pub fn rows(&self) -> impl Iterator<Item = &Record> {
         self.rows.values()
     }
 
-    /// Makes a committed change.
+    /// Applies a committed change.
     pub fn apply(&mut self, change: Change) {
         let (key, record) = match change {
             Change::Put(record) => (record.key(), Some(record)),
@@ -340,7 +341,7 @@ impl State {
         }
     }
 
-    /// Takes a row that is no longer there out of the indexes, unless the one in its place is there for the same reason.
+    /// Removes the index entries of a replaced or deleted record, except those that its replacement also has.
     fn unindex(&mut self, key: &Key, old: &Record) {
         let new = self.rows.get(key);
         if let Some(time) = old.due_at()
@@ -361,13 +362,13 @@ impl State {
         }
     }
 
-    /// All silences, those of the past included.
+    /// All silences, including expired ones.
     pub(super) fn silences(&self) -> impl Iterator<Item = &Silence> {
         let rows = self.rows.range(Key::Silence(String::new())..);
         rows.map_while(|(_, record)| if let Record::Silence(silence) = record { Some(silence) } else { None })
     }
 
-    /// Rows for which it is time, the most urgent first.
+    /// The keys of all records that have a due time, earliest first.
     pub(super) fn due(&self) -> impl Iterator<Item = &(TimestampMs, Key)> {
         self.due.iter()
     }
@@ -385,12 +386,12 @@ impl State {
     }
 }
 
-/// Changes that are not committed yet, before the state that they will change.
+/// Uncommitted changes, layered over the state that they will be applied to.
 #[derive(Debug)]
 pub(super) struct Draft<'a> {
     state: &'a State,
     changed: BTreeMap<Key, Option<Record>>,
-    /// Alerts that may have joined a group, beside those that the state knows there.
+    /// Alerts that may have joined a group in this transaction, in addition to its committed members.
     joined: BTreeMap<String, BTreeSet<AlertId>>,
 }
 
@@ -420,7 +421,7 @@ impl<'a> Draft<'a> {
         self.changed.insert(key, None);
     }
 
-    /// All rows as they will be.
+    /// All records, with the uncommitted changes applied.
     pub(super) fn rows(&self) -> impl Iterator<Item = &Record> {
         let unchanged = self.state.rows.iter().filter(|(key, _)| !self.changed.contains_key(key));
         unchanged.map(|(_, record)| record).chain(self.changed.values().flatten())
@@ -448,7 +449,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The notifications under way.
+    /// The pending deliveries.
     pub(super) fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
         let first = Key::Delivery(String::new());
         let committed =
@@ -470,7 +471,7 @@ impl<'a> Draft<'a> {
         alerts.filter(|(_, alert)| alert.groups.contains(group)).collect()
     }
 
-    /// What has to be committed; rows that stay as they are do not appear.
+    /// Returns the changes to commit. Unchanged records are omitted.
     pub(super) fn into_changes(self) -> Vec<Change> {
         let state = self.state;
         let differs = |(key, record): &(Key, Option<Record>)| state.rows.get(key) != record.as_ref();

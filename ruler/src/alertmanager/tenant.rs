@@ -1,6 +1,6 @@
-//! What a tenant posts: an Alertmanager configuration, and the templates that it uses.
+//! Parses and validates a tenant's upload: an Alertmanager configuration and its templates.
 //!
-//! It has the form that Mimir and Cortex take: `{template_files: {name: text}, alertmanager_config: "<yaml>"}`.
+//! The format is that of Mimir and Cortex: `{template_files: {name: text}, alertmanager_config: "<yaml>"}`.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +12,18 @@ use super::payloads::Context;
 use super::yaml::{self, Decoder, Key};
 use crate::template::NotificationTemplates;
 
-/// A tenant's configuration that was read and checked. The server stores the text that was posted.
+/// A tenant's parsed and validated Alertmanager configuration. The server stores the original text.
 #[derive(Clone, Debug)]
 pub struct TenantConfig {
-    /// The configuration.
+    /// The Alertmanager configuration.
     pub config: Config,
-    /// The templates, the defaults among them.
+    /// The templates, including the defaults.
     pub templates: NotificationTemplates,
 }
 
 impl TenantConfig {
-    /// Reads what was posted. Beyond what Alertmanager checks, all receivers must be ones that Saturn delivers to, no file may
-    /// be named, and all templates must work for an example.
+    /// Parses an upload. In addition to Alertmanager's checks, all receivers must be supported, no key may
+    /// refer to a file, and all templates must expand for an example alert.
     pub fn read(text: &str, now: TimestampMs) -> Result<Self, InvalidConfig> {
         let invalid = |error: String| InvalidConfig(format!("error validating Alertmanager config: {error}"));
         let (files, config) = read_parts(text)

@@ -1,8 +1,8 @@
-//! Reads YAML as Alertmanager does: strictly, with the texts of its errors.
+//! Strict YAML decoder with the behaviour and error messages of Alertmanager's.
 //!
-//! A document becomes a tree of [`Node`]s first. Whoever reads a part of it goes through the keys in their order
-//! ([`Decoder::fields`]), because the first thing that is wrong decides what a user is told: values of a wrong type
-//! and unknown keys are collected and named together, anything else ends the reading at once.
+//! A document is first parsed into a tree of [`Node`]s. [`Decoder::fields`] then visits the keys in document
+//! order, because the order determines the error that the user sees: type errors and unknown keys are
+//! collected and reported together, and any other error stops decoding immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,15 +10,15 @@ use saturn_promql::{parse_duration, quote};
 
 use crate::yaml::{self, Node, Value};
 
-/// Most bytes that a document may take, aliases written out.
+/// Maximum size of a document in bytes, with aliases expanded.
 const BYTES_MAX: usize = 16 << 20;
 
-/// Why a configuration cannot be used. The texts are Alertmanager's.
+/// An invalid configuration. The messages match Alertmanager's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidConfig(pub String);
 
-/// What a plain scalar means in YAML 1.1.
+/// The value of a scalar under the type resolution of YAML 1.1.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Scalar<'a> {
     Null,
@@ -37,7 +37,7 @@ impl Node {
         }
     }
 
-    /// The value as JSON has it, for those parts of a configuration that may hold anything.
+    /// Converts the node to JSON, for parts of a configuration that have no schema.
     pub(crate) fn to_json(&self) -> serde_json::Value {
         match &self.value {
             Value::Scalar { .. } => match self.scalar() {
@@ -48,7 +48,7 @@ impl Node {
                 Some(Scalar::Null) | None => serde_json::Value::Null,
             },
             Value::List(items) => items.iter().map(Node::to_json).collect(),
-            // Keys that are no texts, such as `n`, which is `false`, are left out.
+            // Non-string keys are omitted, such as `n`, which resolves to `false`.
             Value::Map(entries) => {
                 let texts = entries.iter().filter_map(|(key, value)| match key.scalar() {
                     Some(Scalar::Text(text)) => Some((text.to_owned(), value.to_json())),
@@ -103,7 +103,7 @@ fn number(text: &str) -> Option<Scalar<'_>> {
     if is_float { digits.parse().ok().map(Scalar::Float) } else { None }
 }
 
-/// Reads the first document of a text; none if it is empty.
+/// Parses the first document in `text`. Returns `None` if it is empty.
 pub(crate) fn parse(text: &str) -> Result<Option<Node>, String> {
     match yaml::read(text, BYTES_MAX) {
         Ok(document) => Ok(document.root),
@@ -111,27 +111,27 @@ pub(crate) fn parse(text: &str) -> Result<Option<Node>, String> {
     }
 }
 
-/// What became of a key in [`Decoder::fields`].
+/// Whether the callback of [`Decoder::fields`] recognised a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
     Read,
     Unknown,
 }
 
-/// Turns nodes into values, and remembers what was wrong and what is secret.
+/// Decodes nodes into values, collecting errors, warnings and the locations of secrets.
 #[derive(Debug, Default)]
 pub(crate) struct Decoder {
     errors: Vec<String>,
-    /// The numbers of the nodes that hold secrets.
+    /// The ids of the nodes that hold secrets.
     pub(crate) secrets: BTreeSet<usize>,
-    /// Keys that name a file, with their lines.
+    /// Keys that refer to files, with their line numbers.
     pub(crate) files: Vec<(String, usize)>,
-    /// What is read, but should be written in another way.
+    /// Warnings about deprecated syntax.
     pub(crate) warnings: Vec<String>,
 }
 
 impl Decoder {
-    /// The errors that were collected, as one text.
+    /// Fails with all collected errors as one message, if there are any.
     pub(crate) fn finish(&self) -> Result<(), String> {
         if self.errors.is_empty() {
             return Ok(());
@@ -139,7 +139,7 @@ impl Decoder {
         Err(format!("yaml: unmarshal errors:\n  {}", self.errors.join("\n  ")))
     }
 
-    /// Notes that a value does not have the type that is wanted.
+    /// Records a type error for a node.
     pub(crate) fn wrong_type(&mut self, node: &Node, wanted: &str) {
         let tag = match (&node.value, node.scalar()) {
             (Value::List(_), _) => "!!seq",
@@ -162,8 +162,8 @@ impl Decoder {
         self.errors.push(format!("line {}: cannot unmarshal {tag}{shown} into {wanted}", node.at.line));
     }
 
-    /// Passes each key and value of a map to `read`, in their order. Whether the map is there and nothing in it had
-    /// a wrong type: only then is it worth a check as a whole.
+    /// Calls `read` for each key and value of a map, in document order. Returns `true` if the map is present
+    /// and had no errors. Only then should the caller validate it as a whole.
     pub(crate) fn fields(
         &mut self,
         node: &Node,
@@ -190,7 +190,7 @@ impl Decoder {
         Ok(self.errors.len() == before)
     }
 
-    /// Reads a list with `read`; a null is an empty one.
+    /// Decodes a list with `read`. A null is an empty list.
     pub(crate) fn list<T>(
         &mut self,
         node: &Node,
@@ -208,7 +208,7 @@ impl Decoder {
         }
     }
 
-    /// Reads a text; numbers and truth values are texts too.
+    /// Decodes a string. Numbers and booleans are accepted as strings.
     pub(crate) fn text(&mut self, node: &Node) -> String {
         match (&node.value, node.scalar()) {
             (_, Some(Scalar::Null)) => String::new(),
@@ -244,7 +244,7 @@ impl Decoder {
         }
     }
 
-    /// Reads a whole number; `type_name` is Go's.
+    /// Decodes an integer. `type_name` is the Go type.
     pub(crate) fn int(&mut self, node: &Node, type_name: &str) -> i64 {
         match node.scalar() {
             Some(Scalar::Int(value)) if value >= 0 || !type_name.starts_with('u') => value,
@@ -256,14 +256,14 @@ impl Decoder {
         }
     }
 
-    /// Reads a Prometheus duration as milliseconds.
+    /// Decodes a Prometheus duration as milliseconds.
     pub(crate) fn duration_ms(&mut self, node: &Node) -> Result<i64, String> {
         let text = self.text(node);
         parse_duration(&text).map_err(|error| duration_error(&text, &error.to_string()))
     }
 }
 
-/// Alertmanager names a unit with everything up to the next digit.
+/// Builds Alertmanager's error for an invalid duration, in which the unit is everything up to the next digit.
 fn duration_error(text: &str, otherwise: &str) -> String {
     let mut rest = text;
     while !rest.is_empty() {
@@ -281,14 +281,14 @@ fn duration_error(text: &str, otherwise: &str) -> String {
     otherwise.to_owned()
 }
 
-/// Writes a document back, with `<secret>` in place of each secret.
+/// Serializes a document as YAML, with `<secret>` in place of each secret.
 pub(crate) fn write_redacted(node: &Node, secrets: &BTreeSet<usize>) -> String {
     let mut text = String::new();
     write_node(node, secrets, 0, &mut text);
     text
 }
 
-/// A key as people write it, with quotes only where YAML needs them.
+/// Formats a key, quoting it unless it is a plain word with no special meaning in YAML.
 fn write_key(key: &str) -> String {
     let has_meaning = |word: &&str| key.eq_ignore_ascii_case(word);
     let is_word = !key.is_empty() && key.chars().all(|c| c.is_ascii_alphabetic() || c == '_');

@@ -1,7 +1,7 @@
-//! The life of an alert: pending, firing, resolved, from one slot to the next.
+//! The alert lifecycle: transitions between pending, firing and resolved at each evaluation.
 //!
-//! An alert is what its final label set says: the labels of the sample without the metric's name, those of the rule,
-//! and `alertname`. Its value is no part of it.
+//! An alert is identified by its final label set: the sample's labels without the metric name, the rule's
+//! labels, and `alertname`. The value is not part of its identity.
 
 use std::collections::BTreeMap;
 
@@ -11,63 +11,64 @@ use serde::{Deserialize, Serialize};
 use super::group::Alerting;
 use super::serial;
 
-/// How long a resolved alert is kept, so that everyone is told who was away when it was resolved.
+/// How long a resolved alert is retained, so that Alertmanagers that were unreachable still learn of the
+/// resolution.
 const RESOLVED_RETENTION_MS: i64 = 15 * 60_000;
 
-/// Alerts with a shorter `for` are not restored from series: they soon fire anyway.
+/// Alerts with a shorter `for` are not restored from series, because they fire again soon anyway.
 const RESTORED_FOR_MS_MIN: i64 = 10 * 60_000;
 /// Longest outage after which alerts are restored from series.
 const OUTAGE_MS_MAX: i64 = 3_600_000;
 
-/// The metric that says which alerts are active.
+/// The metric that records which alerts are active.
 const ALERTS: &str = "ALERTS";
-/// The metric that says since when.
+/// The metric that records when each alert became active.
 const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
 
 /// One alert of a rule.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Alert {
-    /// Its identity.
+    /// The labels that identify the alert.
     #[serde(with = "serial::labels")]
     pub labels: Labels,
-    /// Texts for people, expanded at the last slot at which the condition held.
+    /// The annotations, as expanded at the last evaluation in which the condition held.
     pub annotations: BTreeMap<String, String>,
-    /// The value at that slot; 0 for a native histogram.
+    /// The value at that evaluation; 0 for a native histogram.
     #[serde(with = "serial::bits")]
     pub value: f64,
-    /// The first slot of the condition.
+    /// The time of the first evaluation in which the condition held.
     pub active_at: TimestampMs,
-    /// Where it is in its life.
+    /// The lifecycle state.
     pub state: AlertState,
-    /// The slot at which it was last sent to external Alertmanagers.
+    /// The evaluation time at which the alert was last sent to external Alertmanagers.
     pub sent_at: Option<TimestampMs>,
 }
 
-/// Where an alert is in its life.
+/// The lifecycle state of an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlertState {
-    /// The condition holds, but not yet for as long as the rule wants.
+    /// The condition holds, but not yet for the rule's `for` duration.
     Pending,
-    /// People are to know.
+    /// The alert is firing.
     Firing {
-        /// The slot at which it began to fire.
+        /// The evaluation time at which the alert started firing.
         since: TimestampMs,
-        /// The first slot without the condition, while `keep_firing_for` lasts.
+        /// The time of the first evaluation without the condition, while `keep_firing_for` lasts.
         kept_since: Option<TimestampMs>,
     },
-    /// It fired, and the condition is gone.
+    /// The alert fired, and its condition no longer holds.
     Resolved {
-        /// The slot at which it had begun to fire.
+        /// The evaluation time at which the alert started firing.
         fired_at: TimestampMs,
-        /// The slot at which it was resolved.
+        /// The evaluation time at which the alert was resolved.
         at: TimestampMs,
     },
 }
 
-/// All alerts of a rule by identity, the resolved ones included.
+/// All alerts of a rule by label set, including resolved ones.
 pub type Alerts = BTreeMap<Labels, Alert>;
 
-/// A sample of the rule's result, with its texts expanded.
+/// A sample of an alerting rule's result, with the annotations expanded.
 #[derive(Clone, Debug)]
 pub(super) struct Finding {
     pub(super) value: f64,
@@ -75,7 +76,7 @@ pub(super) struct Finding {
 }
 
 impl AlertState {
-    /// Prometheus's word for it.
+    /// Prometheus's name for the state.
     pub fn word(self) -> &'static str {
         match self {
             Self::Pending => "pending",
@@ -96,10 +97,12 @@ impl Alert {
         Self { labels, annotations, value, active_at: slot, state: AlertState::Pending, sent_at: None }
     }
 
-    /// Takes over the time that an alert was active on another server, for a tenant that moves here from a Prometheus.
-    /// `began` is the last value of the alert's series `ALERTS_FOR_STATE`, `last_seen` that sample's time.
+    /// Restores the time for which an alert was active on another server, for a tenant that migrates from
+    /// Prometheus. `began` is the last value of the alert's `ALERTS_FOR_STATE` series, and `last_seen` is
+    /// that sample's timestamp.
     ///
-    /// The outage between both servers does not count, and nothing fires within ten minutes that did not fire before.
+    /// The outage between the two servers does not count towards `for`. An alert that was not already firing
+    /// does not fire within the first ten minutes.
     pub fn restore(&mut self, rule: &Alerting, began: TimestampMs, last_seen: TimestampMs, now: TimestampMs) {
         let outage_ms = now.0 - last_seen.0;
         if rule.for_ms < RESTORED_FOR_MS_MIN || outage_ms > OUTAGE_MS_MAX || self.state != AlertState::Pending
@@ -113,7 +116,7 @@ impl Alert {
         };
     }
 
-    /// The alert after a slot; `None` if it is forgotten.
+    /// Returns the alert's state after an evaluation, or `None` if the alert is dropped.
     fn after(&self, finding: Option<Finding>, slot: TimestampMs, rule: &Alerting) -> Option<Self> {
         let mut next = self.clone();
         match (self.state, finding) {
@@ -143,14 +146,14 @@ impl Alert {
         Some(next)
     }
 
-    /// Compares how long the alert has been active with what the rule wants now.
+    /// Updates the state by comparing how long the alert has been active with the rule's current `for`.
     fn hold(&mut self, slot: TimestampMs, for_ms: i64) {
         let is_long_enough = slot.0 - self.active_at.0 >= for_ms;
         match self.state {
             AlertState::Pending if is_long_enough => {
                 self.state = AlertState::Firing { since: slot, kept_since: None };
             }
-            // Someone has raised `for`.
+            // The rule's `for` has been increased.
             AlertState::Firing { .. } if !is_long_enough => {
                 (self.state, self.sent_at) = (AlertState::Pending, None);
             }
@@ -159,7 +162,7 @@ impl Alert {
     }
 }
 
-/// The alerts of a rule after a slot, from those before it and the rule's result.
+/// Computes a rule's alerts after an evaluation, from its previous alerts and its query result.
 pub(super) fn advance(
     before: &Alerts,
     mut result: BTreeMap<Labels, Finding>,
@@ -178,7 +181,7 @@ pub(super) fn advance(
     after
 }
 
-/// The series that tell of active alerts, with their values.
+/// The `ALERTS` and `ALERTS_FOR_STATE` series of the active alerts, with their values.
 pub(super) fn alert_series(alerts: &Alerts) -> BTreeMap<Labels, f64> {
     let active = alerts.values().filter(|alert| alert.state.is_active());
     let series = active.flat_map(|alert| {
@@ -204,7 +207,8 @@ mod tests {
 
     const MINUTE_MS: i64 = 60_000;
 
-    /// When an alert with a `for` fires that began at 0, was last seen at one minute, and restored at another.
+    /// Returns the minute at which an alert fires that became active at minute 0, was last seen at
+    /// `last_seen` and is restored at `now`.
     fn fires_at(for_minutes: i64, last_seen: i64, now: i64) -> i64 {
         let rule = Alerting { for_ms: for_minutes * MINUTE_MS, ..Alerting::default() };
         let minute = |minute: i64| TimestampMs(minute * MINUTE_MS);

@@ -1,4 +1,5 @@
-//! Prometheus's answers about rules and alerts, built from groups and their state. A server only puts them on the wire.
+//! Builds the responses of Prometheus's rules and alerts API from rule groups and their state. The server
+//! only serializes them.
 
 use std::collections::BTreeMap;
 
@@ -12,52 +13,53 @@ use super::alert::{Alert, AlertState};
 use super::group::{Group, Rule, RuleKind};
 use super::state::{GroupState, Health, RuleState};
 
-/// A group and what is known of it.
+/// A rule group with its state and timings.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupView<'a> {
-    /// The name of its file or its namespace.
+    /// The name of the group's file or namespace.
     pub file: &'a str,
-    /// The group.
+    /// The group definition.
     pub group: &'a Group,
-    /// Its interval, which may be the server's default.
+    /// The evaluation interval, which may be the server's default.
     pub interval_ms: i64,
-    /// Its state.
+    /// The group's state.
     pub state: &'a GroupState,
-    /// When each rule was evaluated last, and how long it took; may be empty on a node that did not do it.
+    /// The time and duration of each rule's last evaluation. May be empty on a node that did not evaluate the
+    /// group.
     pub timings: &'a [Timing],
 }
 
-/// When something was evaluated, and how long it took.
+/// The start time and duration of an evaluation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Timing {
-    /// Its begin.
+    /// The start time.
     pub at: TimestampMs,
-    /// Its length.
+    /// The duration in seconds.
     pub seconds: f64,
 }
 
-/// Which rules are asked for.
+/// The filter and pagination parameters of `GET /api/v1/rules`.
 #[derive(Clone, Debug, Default)]
 pub struct RulesFilter {
-    /// Only those of this type.
+    /// Only rules of this type.
     pub rule_type: Option<RuleType>,
-    /// Only those with one of these names; all if empty. So for the next two.
+    /// Only rules with one of these names; all if empty.
     pub names: Vec<String>,
-    /// Groups.
+    /// Only groups with one of these names; all if empty.
     pub groups: Vec<String>,
-    /// Files or namespaces.
+    /// Only groups in one of these files or namespaces; all if empty.
     pub files: Vec<String>,
-    /// Only rules whose labels, before their templates are expanded, satisfy all matchers of one list.
+    /// Only rules whose labels, before template expansion, satisfy all matchers of at least one list.
     pub matchers: Vec<Vec<Matcher>>,
-    /// Whether alerts are left out of the answer.
+    /// Whether alerts are omitted from the response.
     pub excludes_alerts: bool,
-    /// Most groups of a page.
+    /// Maximum number of groups per response.
     pub group_limit: Option<usize>,
-    /// Where the page begins: the token of the page before.
+    /// The pagination token from the previous response.
     pub token: Option<String>,
 }
 
-/// Types of rules.
+/// The type of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RuleType {
     /// Alerting rules.
@@ -66,7 +68,7 @@ pub enum RuleType {
     Record,
 }
 
-/// A parameter that makes no sense. The answer is a 400 with this text.
+/// An invalid request parameter. The server responds with status 400 and this message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidParameter(String);
@@ -78,7 +80,7 @@ impl InvalidParameter {
 }
 
 impl RulesFilter {
-    /// Reads the parameters of a request; unknown ones have no effect.
+    /// Parses the parameters of a request. Unknown parameters are ignored.
     pub fn from_parameters<'a>(
         parameters: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, InvalidParameter> {
@@ -153,18 +155,18 @@ fn limit(name: &str, value: &str) -> Result<usize, InvalidParameter> {
     positive.ok_or_else(|| InvalidParameter::new(name, "group_limit needs to be greater than 0"))
 }
 
-/// The data of `GET /api/v1/rules`.
+/// The response data of `GET /api/v1/rules`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RulesAnswer {
-    /// Sorted by file and name.
+    /// The groups, sorted by file and name.
     pub groups: Vec<GroupAnswer>,
-    /// The token of the next page, if there is one.
+    /// The pagination token for the next request, if more groups follow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_next_token: Option<String>,
 }
 
-/// A group with its rules.
+/// A rule group in an API response.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
@@ -178,7 +180,7 @@ pub struct GroupAnswer {
     pub last_evaluation: String,
 }
 
-/// A rule.
+/// A rule in an API response.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
@@ -198,7 +200,7 @@ pub struct RuleAnswer {
     pub rule_type: &'static str,
 }
 
-/// What only alerting rules have.
+/// The fields of an [`ApiRule`] that only alerting rules have.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
@@ -210,7 +212,7 @@ pub struct AlertingAnswer {
     pub alerts: Vec<AlertAnswer>,
 }
 
-/// An alert that is pending or firing.
+/// A pending or firing alert in an API response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
@@ -224,14 +226,14 @@ pub struct AlertAnswer {
     pub value: String,
 }
 
-/// The data of `GET /api/v1/alerts`.
+/// The response data of `GET /api/v1/alerts`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct AlertsAnswer {
-    /// Those that are pending or firing.
+    /// The pending and firing alerts.
     pub alerts: Vec<AlertAnswer>,
 }
 
-/// Milliseconds that are written as seconds, without a fraction if there is none.
+/// A duration in milliseconds that serializes as seconds, as an integer if it has no fraction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seconds(pub i64);
 
@@ -245,7 +247,7 @@ impl Serialize for Seconds {
     }
 }
 
-/// Answers `GET /api/v1/rules`.
+/// Builds the response to `GET /api/v1/rules`.
 pub fn rules_answer(groups: &[GroupView<'_>], filter: &RulesFilter) -> Result<RulesAnswer, InvalidParameter> {
     let mut groups: Vec<&GroupView<'_>> = groups.iter().filter(|view| filter.wants_group(view)).collect();
     groups.sort_by_key(|view| (view.file, view.group.name.as_str()));
@@ -270,13 +272,13 @@ pub fn rules_answer(groups: &[GroupView<'_>], filter: &RulesFilter) -> Result<Ru
     Ok(answer)
 }
 
-/// Answers `GET /api/v1/alerts`.
+/// Builds the response to `GET /api/v1/alerts`.
 pub fn alerts_answer(groups: &[GroupView<'_>]) -> AlertsAnswer {
     let rules = groups.iter().flat_map(|view| &view.state.rules);
     AlertsAnswer { alerts: rules.flat_map(active_alerts).collect() }
 }
 
-/// The token of a page that begins with a group.
+/// The pagination token for a response that starts with this group.
 fn page_token(view: &GroupView<'_>) -> String {
     let hash = Sha256::digest(format!("{};{}", view.file, view.group.name));
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -344,7 +346,7 @@ fn rule_answer(group: &Group, rule: &Rule, state: &RuleState, timing: Timing) ->
     }
 }
 
-/// The highest state of a rule's alerts.
+/// The most severe state among a rule's alerts.
 fn rule_state(state: &RuleState) -> &'static str {
     let states = || state.alerts.values().map(|alert| alert.state);
     if states().any(|state| matches!(state, AlertState::Firing { .. })) {
@@ -379,7 +381,7 @@ fn alert_answer(alert: &Alert) -> AlertAnswer {
     }
 }
 
-/// A time; that of the year 1 for what never was.
+/// Formats `at`, or Go's zero time (year 1) if `is_known` is `None`.
 fn time(is_known: Option<TimestampMs>, at: TimestampMs) -> String {
     is_known.map_or_else(|| "0001-01-01T00:00:00Z".into(), |_| rfc3339(at))
 }
@@ -388,7 +390,8 @@ fn rfc3339(time: TimestampMs) -> String {
     Timestamp::from_millisecond(time.0).unwrap_or(Timestamp::UNIX_EPOCH).to_string()
 }
 
-/// `9e+00`: the shortest digits that read back as the number, with an exponent of two digits.
+/// Formats a value like `9e+00`: the shortest digits that round-trip, with an exponent of at least two
+/// digits.
 fn exponential(value: f64) -> String {
     if value.is_nan() {
         return "NaN".into();

@@ -1,7 +1,8 @@
-//! The evaluation of a group at one slot, as a conversation: [`Evaluation::next`] says what to do, the caller does it and
-//! reports. So a server can wait for its queries, and a test can answer at once.
+//! One evaluation of a rule group, as a state machine without IO. [`GroupEvaluation::next`] returns the next
+//! action, and the caller performs it and reports the result. A server can therefore await its queries, and a
+//! test can respond immediately.
 //!
-//! Rules run one after the other. What a rule writes is written before another one asks that may read it.
+//! Rules run sequentially. A rule's samples are written before any later query that may read them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,109 +15,114 @@ use super::group::{Alerting, Group, Rule, RuleKind};
 use super::state::{Changes, GroupState, Health, RuleState, stale_marker};
 use crate::template::{QueriedSample, RuleTemplates};
 
-/// What the templates of alerts see of the server.
+/// Server settings that alert templates can access.
 #[derive(Clone, Copy, Debug)]
 pub struct Surroundings<'a> {
     /// The labels that the server adds to all its alerts.
     pub external_labels: &'a Labels,
-    /// Where users reach the server.
+    /// The server's external URL.
     pub external_url: &'a str,
 }
 
-/// What the caller has to do next.
+/// The next action that the caller must perform.
 #[derive(Debug)]
 pub enum Step<'a> {
-    /// Run an instant query, and pass its result to [`Evaluation::answer`].
+    /// Run an instant query, and pass its result to [`GroupEvaluation::complete_query`].
     Query {
-        /// PromQL.
+        /// The PromQL expression.
         text: &'a str,
-        /// The time of the query.
+        /// The evaluation timestamp of the query.
         time: TimestampMs,
     },
-    /// Write these samples, and pass the outcome to [`Evaluation::written`]. This can wait until a query may read them
-    /// ([`Group::queries_ahead`]), or until the end: [`Evaluation::not_written`].
+    /// Write these samples, and pass the outcome to [`GroupEvaluation::complete_write`]. The write may be
+    /// deferred until a query could read the samples ([`RuleGroup::prefetchable_queries`]) or until the end.
+    /// Report the failure of a deferred write with [`GroupEvaluation::fail_write`].
     Write(&'a [VectorSample]),
-    /// Nothing: [`Evaluation::finish`] has the result.
+    /// The evaluation is complete: call [`GroupEvaluation::finish`].
     Done,
 }
 
-/// The result of a query.
+/// The outcome of a rule's query.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// All data was there.
+    /// The query succeeded with all data available.
     Complete(Value),
-    /// A part of the data did not answer. Says what is missing.
+    /// Some data was unavailable. The string describes the missing data.
     Incomplete(String),
-    /// The query has no result. Says why.
+    /// The query failed with this error.
     Failed(String),
 }
 
-/// The evaluation of a group at one slot.
+/// One evaluation of a rule group.
 ///
 /// ```
 /// use saturn_model::{Labels, TimestampMs};
 /// use saturn_promql::Value;
-/// use saturn_ruler::rules::{Answer, Evaluation, GroupState, Step, Surroundings, parse_rule_file};
+/// use saturn_ruler::rules::{
+///     EvaluationStep, GroupEvaluation, GroupState, RuleQueryResult, ServerContext, parse_rule_file,
+/// };
 ///
 /// let file = parse_rule_file("groups: [{name: g, rules: [{alert: Down, expr: up == 0}]}]").expect("valid rules");
 /// let group = &file.groups[0];
 /// let mut state = GroupState::new(group);
 /// let external_labels = Labels::empty();
-/// let surroundings = Surroundings { external_labels: &external_labels, external_url: "http://saturn.example.com" };
+/// let server = ServerContext { external_labels: &external_labels, external_url: "http://saturn.example.com" };
 ///
-/// let mut evaluation = Evaluation::new(group, &state, TimestampMs(60_000), 0, surroundings);
+/// let mut evaluation = GroupEvaluation::new(group, &state, TimestampMs(60_000), 0, server);
 /// loop {
 ///     match evaluation.next() {
-///         // A server runs the query here, and waits for it.
-///         Step::Query { .. } => evaluation.answer(Answer::Complete(Value::Vector(Vec::new()))),
-///         Step::Write(_) => evaluation.written(Ok(())),
-///         Step::Done => break,
+///         // A server would run the query here and await its result.
+///         EvaluationStep::Query { .. } => {
+///             evaluation.complete_query(RuleQueryResult::Complete(Value::Vector(Vec::new())));
+///         }
+///         EvaluationStep::Write(_) => evaluation.complete_write(Ok(())),
+///         EvaluationStep::Done => break,
 ///     }
 /// }
 /// let (next, changes) = evaluation.finish();
-/// // Once the rows are committed, the owner goes on with `next`. Whoever takes over reads them.
-/// for (key, text) in changes.rows() {
+/// // After committing the entries, the shard leader continues with `next`. A new leader restores it from them.
+/// for (key, text) in changes.entries() {
 ///     println!("{key} {text:?}");
 /// }
 /// state = next;
-/// assert_eq!(state.last_slot, Some(TimestampMs(60_000)));
+/// assert_eq!(state.last_evaluation, Some(TimestampMs(60_000)));
 /// ```
 #[derive(Debug)]
 pub struct Evaluation<'a> {
     group: &'a Group,
     surroundings: Surroundings<'a>,
     slot: TimestampMs,
-    /// The time of queries and samples.
+    /// The timestamp of queries and written samples: the evaluation time minus the query offset.
     time: TimestampMs,
     before: &'a GroupState,
     after: GroupState,
-    /// The rule at hand.
+    /// The index of the current rule.
     rule: usize,
     stage: Stage,
-    /// What the queries of the rule's templates gave.
+    /// The results of the queries that the current rule's templates have run.
     queried: BTreeMap<String, Result<Vec<QueriedSample>, String>>,
 }
 
-/// How far the rule at hand is.
+/// The progress of the current rule.
 #[derive(Debug)]
 enum Stage {
-    /// Its query is to run.
+    /// The rule's query is next.
     Query,
-    /// A template waits for a query of its own.
+    /// A template is waiting for the result of its own query.
     TemplateQuery { text: String, result: Vec<VectorSample>, expanded: Vec<(Labels, Finding)> },
-    /// Its samples are to be written.
+    /// The rule's samples are waiting to be written.
     Write(Vec<VectorSample>),
 }
 
-/// Why a rule has no new state.
+/// The reason why a rule's evaluation produced no new state.
 enum Stop {
     Failed(String),
     Incomplete(String),
 }
 
 impl<'a> Evaluation<'a> {
-    /// Begins with the state that the slot before left. `default_offset_ms` is how far groups query behind their slot if
-    /// they do not say it.
+    /// Starts an evaluation from the state of the previous one. `default_offset_ms` is the query offset for
+    /// groups that do not set one.
     pub fn new(
         group: &'a Group,
         state: &'a GroupState,
@@ -133,13 +139,13 @@ impl<'a> Evaluation<'a> {
         new
     }
 
-    /// The place of the rule that the next step is for, to measure its time. At the end, stale markers of rules that are
-    /// gone can follow the last one.
+    /// The index of the rule that the next step belongs to, for timing. After the last rule, one more step
+    /// may write stale markers for removed rules.
     pub fn rule(&self) -> usize {
         self.rule
     }
 
-    /// What to do next.
+    /// Returns the next action to perform.
     pub fn next(&self) -> Step<'_> {
         match (&self.stage, self.group.rules.get(self.rule)) {
             (Stage::Write(samples), _) => Step::Write(samples),
@@ -149,7 +155,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Takes the result of the query that [`Evaluation::next`] asked for.
+    /// Supplies the result of the query that [`GroupEvaluation::next`] requested.
     pub fn answer(&mut self, answer: Answer) {
         let Some(rule) = self.group.rules.get(self.rule) else { return };
         let outcome = match (std::mem::replace(&mut self.stage, Stage::Query), answer) {
@@ -187,8 +193,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Takes the outcome of the write that [`Evaluation::next`] asked for. A store that refuses some samples writes the
-    /// others, and says why it refused.
+    /// Supplies the outcome of the write that [`GroupEvaluation::next`] requested. A store that rejects some
+    /// samples still writes the others, and reports the reason as the error.
     pub fn written(&mut self, outcome: Result<(), String>) {
         if let Some(state) = self.after.rules.get_mut(self.rule) {
             state.health = outcome.map_or_else(Health::Failed, |()| Health::Ok);
@@ -196,14 +202,14 @@ impl<'a> Evaluation<'a> {
         self.go_on();
     }
 
-    /// Takes back that the samples of a rule were written.
+    /// Marks a rule as failed because its deferred write failed.
     pub fn not_written(&mut self, rule: usize, reason: String) {
         if let Some(state) = self.after.rules.get_mut(rule) {
             state.health = Health::Failed(reason);
         }
     }
 
-    /// The new state, and the rows in which it differs from the old one.
+    /// Returns the new state and its changes from the previous state.
     pub fn finish(mut self) -> (GroupState, Changes) {
         self.after.last_slot = Some(self.slot);
         let changes = self.after.changes_since(self.before, self.slot);
@@ -217,7 +223,8 @@ impl<'a> Evaluation<'a> {
         self.end_abandoned();
     }
 
-    /// After the last rule: ends the series of rules that are gone, unless another rule writes them now.
+    /// After the last rule, writes stale markers for the series of removed rules, unless another rule now
+    /// writes them.
     fn end_abandoned(&mut self) {
         if self.rule != self.group.rules.len() || self.after.abandoned.is_empty() {
             return;
@@ -231,7 +238,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Makes the new state of the rule and its samples from the result of its query.
+    /// Computes the rule's new state and its samples from its query result.
     fn take_result(
         &mut self,
         rule: &Rule,
@@ -259,7 +266,7 @@ impl<'a> Evaluation<'a> {
         Ok(Stage::Write(samples))
     }
 
-    /// The samples of a recording rule.
+    /// Builds the samples of a recording rule.
     fn record(&self, rule: &Rule, result: Vec<VectorSample>) -> Result<Vec<VectorSample>, String> {
         let added = self.group.labels_of(rule);
         let mut seen = BTreeSet::new();
@@ -282,7 +289,7 @@ impl<'a> Evaluation<'a> {
         Ok(samples)
     }
 
-    /// Moves the alerts of a rule to this slot, and gives the samples that tell of them.
+    /// Updates the alerts of a rule and returns their `ALERTS` and `ALERTS_FOR_STATE` samples.
     fn alert(
         &mut self,
         rule: &Alerting,
@@ -313,7 +320,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Expands the labels and annotations of all samples, until a template needs a query without an answer yet.
+    /// Expands the label and annotation templates for all samples. Stops early if a template needs a query
+    /// that has not run yet.
     fn expand(
         &self,
         rule: &Rule,
@@ -355,17 +363,17 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-/// How far the templates of a rule were expanded.
+/// The progress of expanding a rule's templates.
 enum Expanded {
     All(Vec<(Labels, Finding)>),
-    /// Up to the sample whose template needs this query.
+    /// Expansion stopped at a sample whose template needs the query `text`.
     Until {
         text: String,
         expanded: Vec<(Labels, Finding)>,
     },
 }
 
-/// The result of a rule's query as samples.
+/// Converts the result of a rule's query to an instant vector.
 fn vector(value: Value, timestamp: TimestampMs) -> Result<Vec<VectorSample>, String> {
     match value {
         Value::Vector(samples) => Ok(samples),
@@ -382,7 +390,7 @@ fn queried_samples(samples: Vec<VectorSample>) -> Vec<QueriedSample> {
     samples.map(|sample| QueriedSample { value: float(&sample.value), labels: sample.labels }).collect()
 }
 
-/// What templates see of a value.
+/// The value that templates see: the float, or 0 for a native histogram.
 fn float(value: &SampleValue) -> f64 {
     match value {
         SampleValue::Float(value) => *value,

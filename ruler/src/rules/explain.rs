@@ -1,4 +1,5 @@
-//! Why an alert is there or not: for each series of a rule and each slot the value, the state and the reason.
+//! Explains why an alert is or is not active: the value, state and reason for each series of a rule at each
+//! evaluation.
 
 use saturn_model::{Labels, METRIC_NAME, TimestampMs};
 use saturn_promql::ast::ExprKind;
@@ -9,33 +10,33 @@ use super::alert::{Alert, AlertState};
 use super::group::{Alerting, Group, Rule, RuleKind};
 use super::state::{Health, RuleState};
 
-/// The condition of an alert, taken apart so that the value of what does not satisfy it can be shown.
+/// An alert's expression, split at its comparison so that values that fail the comparison can be shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
-    /// What is compared, as PromQL; the whole expression if it is no comparison.
+    /// The left side of the comparison, as PromQL; the whole expression if it is not a comparison.
     pub operand: String,
-    /// What with: `> 5`.
+    /// The operator and right side, such as `> 5`.
     pub comparison: Option<String>,
 }
 
-/// What a series did to an alert at one slot.
+/// The effect of one series on an alert at one evaluation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Explanation {
-    /// The slot.
+    /// The evaluation time.
     pub slot: TimestampMs,
-    /// The series; without labels if the expression found none.
+    /// The series' labels; empty if the expression returned no series.
     #[serde(serialize_with = "as_text")]
     pub series: Labels,
-    /// Its value.
+    /// The series' value.
     pub value: Option<String>,
-    /// The state of its alert after the slot, in Prometheus's words.
+    /// The state of the series' alert after the evaluation, as Prometheus names it.
     pub state: &'static str,
-    /// Why.
+    /// The reason for that state.
     pub reason: String,
 }
 
 impl Condition {
-    /// The condition of a rule.
+    /// Extracts the condition of a rule.
     pub fn of(rule: &Rule) -> Self {
         let whole = || Self { operand: rule.query.clone(), comparison: None };
         let Ok(expr) = parse(&rule.expr) else { return whole() };
@@ -48,8 +49,8 @@ impl Condition {
         }
     }
 
-    /// Explains a slot. `operand` is the result of the condition's operand at that slot, `state` that of the rule after
-    /// it.
+    /// Explains one evaluation. `operand` is the result of the condition's operand at that time, and `state`
+    /// is the rule's state after the evaluation.
     pub fn explain(
         &self,
         group: &Group,

@@ -1,4 +1,5 @@
-//! Groups of rules, as rule files and the configuration API hold them. [`Group::to_yaml`] writes one back.
+//! Definitions of rules and rule groups, as in rule files and the configuration API, and their YAML
+//! serialization.
 
 use std::collections::BTreeMap;
 
@@ -7,67 +8,68 @@ use serde::{Serialize, Serializer};
 
 use crate::yaml::Position;
 
-/// Rules that are evaluated one after the other, at the same times.
+/// A group of rules that are evaluated sequentially on the same schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Group {
-    /// Unique in its file or namespace.
+    /// The name, which is unique within the file or namespace.
     pub name: String,
-    /// Time between two evaluations, if the group says it.
+    /// The evaluation interval, if the group sets one.
     #[serde(rename = "interval", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     pub interval_ms: Option<i64>,
-    /// How far behind its slot the group queries and writes, if the group says it.
+    /// The offset that is subtracted from the evaluation time for queries and samples, if the group sets one.
     #[serde(rename = "query_offset", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     pub query_offset_ms: Option<i64>,
-    /// Most series or active alerts of one rule; 0 for no limit.
+    /// Maximum number of series or active alerts per rule; 0 for no limit.
     #[serde(skip_serializing_if = "is_zero")]
     pub limit: usize,
-    /// In the order of the file.
+    /// The rules, in file order.
     pub rules: Vec<Rule>,
-    /// Labels of every rule that does not set them itself.
+    /// Labels added to every rule that does not set them itself.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Tenants whose data the rules read (a key of Mimir); empty for the group's own.
+    /// The tenants whose data the rules query (a Mimir option); empty for the group's own tenant.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub source_tenants: Vec<String>,
-    /// Whether slots are multiples of the interval, without the group's phase (a key of Mimir).
+    /// Whether evaluation times are exact multiples of the interval, without a phase (a Mimir option).
     #[serde(rename = "align_evaluation_time_on_interval", skip_serializing_if = "is_false")]
     pub is_aligned: bool,
 }
 
-/// One rule.
+/// A recording or alerting rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     /// The metric that a recording rule writes, or the name of the alert.
     pub name: String,
-    /// PromQL, as written.
+    /// The PromQL expression as written.
     pub expr: String,
-    /// The expression as Prometheus prints it.
+    /// The expression in Prometheus's canonical formatting.
     pub query: String,
-    /// Labels of the result. An empty value removes the label. Those of an alert are templates.
+    /// Labels to set on the result. An empty value removes the label. In alerting rules, the values are
+    /// templates.
     pub labels: BTreeMap<String, String>,
-    /// What the rule does with its result.
+    /// Whether this is a recording or an alerting rule.
     pub kind: RuleKind,
-    /// Where the rule begins in its file.
+    /// The rule's position in its file.
     pub at: Position,
 }
 
-/// What a rule does with its result.
+/// The kind of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RuleKind {
-    /// Writes it as a new metric.
+    /// Writes the result as a new metric.
     Recording,
-    /// Makes an alert of each series.
+    /// Creates an alert for each series of the result.
     Alerting(Alerting),
 }
 
-/// What only alerts have.
+/// Options that only alerting rules have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alerting {
-    /// How long the condition must hold until the alert fires.
+    /// How long the condition must hold before the alert fires.
     pub for_ms: i64,
-    /// How long the alert goes on firing without its condition.
+    /// How long the alert keeps firing after the condition stops holding.
     pub keep_firing_for_ms: i64,
-    /// Templates of texts for people.
+    /// The annotation templates.
     pub annotations: BTreeMap<String, String>,
 }
 
@@ -78,13 +80,13 @@ impl Group {
         pairs.map(|(name, value)| (name.as_str(), value.as_str())).collect()
     }
 
-    /// The group as YAML.
+    /// Serializes the group as YAML.
     pub fn to_yaml(&self) -> String {
         to_yaml(self)
     }
 }
 
-/// Groups by namespace as YAML, as the configuration API lists them.
+/// Serializes groups by namespace as YAML, as the configuration API lists them.
 pub fn namespaces_to_yaml(namespaces: &BTreeMap<&str, Vec<&Group>>) -> String {
     to_yaml(namespaces)
 }
@@ -95,7 +97,7 @@ fn to_yaml(value: &impl Serialize) -> String {
         .expect("texts, numbers, lists and maps can be written")
 }
 
-/// A rule as files write it.
+/// The serialized form of a rule.
 #[derive(Serialize)]
 struct Written<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,4 @@
-//! Rules that load and evaluate, but hardly do what their author wants.
+//! Lints rules that are valid but probably do not do what their author intends.
 
 use std::collections::BTreeSet;
 
@@ -10,38 +10,38 @@ use serde::Serialize;
 use super::group::{Group, Rule, RuleKind};
 use crate::yaml::Position;
 
-/// Functions that need two samples in their range.
+/// Functions that need at least two samples in their range.
 const OF_TWO_SAMPLES: [&str; 7] = ["rate", "increase", "irate", "delta", "idelta", "deriv", "predict_linear"];
-/// How many letters may differ between a name and the one that was meant.
+/// Maximum edit distance at which a metric name counts as a typo of a recorded name.
 const TYPO_MAX: usize = 2;
 
-/// A rule that may not do what its author wants.
+/// A lint warning about a rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Warning {
-    /// Where the rule begins.
+    /// The rule's position in its file.
     pub at: Position,
-    /// The rule, and what to look at.
+    /// The message, which names the rule and the problem.
     pub text: String,
 }
 
-/// What the rules are compared with.
+/// A linter for rule groups, with the context that its checks need.
 #[derive(Clone, Debug)]
 pub struct Surveyed<'a> {
-    /// Time between two scrapes, and between two evaluations of a group that does not say it.
+    /// The scrape interval, which is also the evaluation interval of groups that do not set one.
     pub interval_ms: i64,
-    /// The names of all recording rules, also of other files.
+    /// The names of all recording rules, including those of other files.
     pub recorded: BTreeSet<&'a str>,
 }
 
 impl<'a> Surveyed<'a> {
-    /// Looks through all groups.
+    /// Creates a linter that knows the recording rules of all `groups`.
     pub fn new(groups: impl IntoIterator<Item = &'a Group>, interval_ms: i64) -> Self {
         let rules = groups.into_iter().flat_map(|group| &group.rules);
         let recording = rules.filter(|rule| rule.kind == RuleKind::Recording);
         Self { interval_ms, recorded: recording.map(|rule| rule.name.as_str()).collect() }
     }
 
-    /// Finds the rules of a group that may not do what their author wants.
+    /// Returns the warnings for the rules of a group.
     pub fn lint(&self, group: &Group) -> Vec<Warning> {
         let mut warnings = Vec::new();
         for (number, rule) in (1..).zip(&group.rules) {
@@ -66,13 +66,15 @@ impl<'a> Surveyed<'a> {
             }
             open.extend(expr.children());
         }
-        // Functions such as `anomaly_score` stand for a query that repeats their argument.
+        // Functions such as `anomaly_score` expand to a query that repeats their argument, which duplicates
+        // warnings.
         let mut seen = BTreeSet::new();
         found.retain(|text| seen.insert(text.clone()));
         found
     }
 
-    /// By convention only recording rules write names with colons.
+    /// Checks for a misspelt recording rule name. By convention, only recorded metrics have colons in their
+    /// names.
     fn check_name(&self, name: &str) -> Option<String> {
         if !name.contains(':') || self.recorded.contains(name) {
             return None;
@@ -114,7 +116,8 @@ fn check_alert(group: &Group, rule: &Rule, interval_ms: i64) -> Vec<String> {
     found
 }
 
-/// Whether a template writes the value out. Conditions on the value do no harm: they change the label seldom.
+/// Whether a template prints the sample's value. Conditions on the value are harmless, because they rarely
+/// change the label.
 fn prints_value(template: &str) -> bool {
     let actions = template.split("{{").skip(1).filter_map(|rest| Some(rest.split_once("}}")?.0));
     let mut printing = actions.filter(|action| {
@@ -139,7 +142,7 @@ fn check_forecast(call: &Call) -> Option<String> {
     })
 }
 
-/// The range that a function looks at.
+/// The duration of a call's range selector, if it is constant.
 fn range_ms(call: &Call) -> Option<i64> {
     let range = call.args.iter().find_map(|arg| match &arg.without_parens().kind {
         ExprKind::MatrixSelector(matrix) => Some(&matrix.range),
@@ -151,7 +154,7 @@ fn range_ms(call: &Call) -> Option<i64> {
     }
 }
 
-/// The value of an expression of numbers, such as `4 * 3600`.
+/// Evaluates a constant expression such as `4 * 3600`.
 fn constant(expr: &Expr) -> Option<f64> {
     match &expr.without_parens().kind {
         ExprKind::Number(number) => Some(number.value),
@@ -174,7 +177,7 @@ mod tests {
     use super::*;
     use crate::rules::parse_rule_file;
 
-    /// The warnings about one rule, without its name.
+    /// Returns the warnings for one rule, without the prefix that names the rule.
     fn warnings(rule: &str) -> Vec<String> {
         let text = format!(
             "groups:\n- name: g\n  interval: 1m\n  rules:\n  - {{record: 'job:errors:rate5m', expr: up}}\n  - {{{rule}}}\n"

@@ -1,7 +1,7 @@
-//! Reads rule files. All mistakes are found, not only the first; texts are Prometheus's own.
+//! Parses and validates rule files. All errors are reported, not only the first, with Prometheus's messages.
 //!
-//! Mistakes of the form (unknown keys, bad durations) come first: only a file without them is looked at for mistakes
-//! of meaning (expressions, names, templates).
+//! Structural errors (unknown keys, invalid durations) are checked first. Only a file without them is checked
+//! for semantic errors (expressions, names, templates).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::mistake::Mistake;
 use crate::template::check_rule_template;
 use crate::yaml::{self, Document, Node, Position, Value};
 
-/// Most bytes that a file may take, aliases written out.
+/// Maximum size of a file in bytes, with aliases expanded.
 const BYTES_MAX: usize = 64 << 20;
 
 const GROUP_KEYS: [&str; 9] = [
@@ -29,18 +29,18 @@ const GROUP_KEYS: [&str; 9] = [
 ];
 const RULE_KEYS: [&str; 7] = ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations"];
 
-/// A rule file.
+/// A parsed rule file.
 #[derive(Clone, Debug, Default)]
 pub struct RuleFile {
-    /// Where its groups belong, in files for mimirtool.
+    /// The namespace of the groups, in files for mimirtool.
     pub namespace: Option<String>,
-    /// In the order of the file.
+    /// The groups, in file order.
     pub groups: Vec<Group>,
-    /// Where a second document begins, which has no effect.
+    /// The position of a second YAML document, which is ignored.
     pub ignored_from: Option<Position>,
 }
 
-/// Reads a rule file.
+/// Parses and validates a rule file.
 pub fn parse_rule_file(text: &str) -> Result<RuleFile, Vec<Mistake>> {
     let document = read(text)?;
     let mut reader = Reader::default();
@@ -62,7 +62,8 @@ pub fn parse_rule_file(text: &str) -> Result<RuleFile, Vec<Mistake>> {
     }
 }
 
-/// Reads one group, as the configuration API takes it. Unlike one in a file, it needs a name and rules.
+/// Parses one group, as the configuration API accepts it. Unlike a group in a file, it must have a name and
+/// rules.
 pub fn parse_group(text: &str) -> Result<Group, Vec<Mistake>> {
     let document = read(text)?;
     let mut reader = Reader::default();
@@ -95,16 +96,16 @@ struct Entry<'a> {
     value: &'a Node,
 }
 
-/// A group and the places of its parts.
+/// A group with the source positions of its parts.
 #[derive(Default)]
 struct GroupNode {
     at: Position,
     group: Group,
-    /// Parallel to the group's rules.
+    /// One node for each rule of the group, in the same order.
     rules: Vec<RuleNode>,
 }
 
-/// A rule as written, where both names and every key are possible.
+/// A rule before validation, in which any combination of keys is possible.
 #[derive(Default)]
 struct RuleNode {
     at: Position,
@@ -115,11 +116,11 @@ struct RuleNode {
     keep_firing_for_ms: i64,
     labels: BTreeMap<String, String>,
     annotations: BTreeMap<String, String>,
-    /// Places of labels and annotations.
+    /// The positions of the labels and annotations.
     texts_at: BTreeMap<String, Position>,
 }
 
-/// Turns nodes into values and collects what is wrong with their form.
+/// Decodes YAML nodes into values and collects structural errors.
 #[derive(Default)]
 struct Reader {
     mistakes: Vec<Mistake>,
@@ -130,7 +131,7 @@ impl Reader {
         self.mistakes.push(Mistake::new(at, text.into()));
     }
 
-    /// The entries of a mapping with known keys.
+    /// Returns the entries of a mapping, and reports keys that are not in `known`.
     fn mapping<'a>(&mut self, node: &'a Node, known: &[&str]) -> Vec<Entry<'a>> {
         let mut entries = self.any_mapping(node);
         entries.retain(|entry| {
@@ -145,7 +146,7 @@ impl Reader {
         entries
     }
 
-    /// The entries of a mapping, each key once.
+    /// Returns the entries of a mapping, and reports duplicate keys.
     fn any_mapping<'a>(&mut self, node: &'a Node) -> Vec<Entry<'a>> {
         let Value::Map(pairs) = &node.value else {
             if !node.is_null() {
@@ -195,7 +196,7 @@ impl Reader {
         entries.into_iter().map(|entry| (entry.key.to_owned(), self.text(entry.value))).collect()
     }
 
-    /// A duration in milliseconds; `None` if the key has no value.
+    /// Decodes a duration as milliseconds. Returns `None` if the value is null or invalid.
     fn duration(&mut self, node: &Node) -> Option<i64> {
         if node.is_null() {
             return None;
@@ -215,7 +216,7 @@ impl Reader {
         }
     }
 
-    /// A limit; a negative one is none.
+    /// Decodes a limit. A negative number means no limit.
     fn limit(&mut self, node: &Node) -> usize {
         let at = node.at;
         if node.is_null() {
@@ -252,7 +253,7 @@ impl Reader {
                 "name" => group.name = self.text(value),
                 "interval" => group.interval_ms = self.duration(value).filter(|interval| *interval > 0),
                 "query_offset" => group.query_offset_ms = self.duration(value),
-                // The old name of the offset in Mimir.
+                // Mimir's former name for `query_offset`.
                 "evaluation_delay" => old_offset = self.duration(value),
                 "limit" => group.limit = self.limit(value),
                 "labels" => group.labels = self.texts(value),
@@ -316,7 +317,7 @@ impl RuleNode {
         }
     }
 
-    /// What is wrong with the meaning of the rule, with the places that Prometheus names.
+    /// Returns the rule's semantic errors, each with its position and the positions that Prometheus prints.
     fn check(&self) -> Vec<(Position, String, Vec<Position>)> {
         let mut found = Vec::new();
         let mut at = |place: Position, text: String| found.push((place, text, vec![place]));
@@ -355,7 +356,7 @@ impl RuleNode {
         found
     }
 
-    /// What is wrong with the labels and annotations.
+    /// Returns the errors in the labels and annotations.
     fn check_texts(&self) -> Vec<(Position, String)> {
         let place =
             |kind: &str, name: &str| self.texts_at.get(&format!("{kind} {name}")).copied().unwrap_or(self.at);
@@ -385,12 +386,12 @@ fn is_label_name(name: &str) -> bool {
     !name.is_empty() && name != METRIC_NAME
 }
 
-/// Checks the meaning of groups whose form is right.
+/// Checks structurally valid groups for semantic errors.
 fn check_groups(groups: &[GroupNode], mistakes: &mut Vec<Mistake>) {
     let mut names = BTreeSet::new();
     for GroupNode { at, group, rules } in groups {
         let name = &group.name;
-        // Prometheus has lost the group's place by now.
+        // Prometheus no longer has the group's position at this point, and prints 0:0.
         let nowhere = [Position::default()];
         if name.is_empty() {
             mistakes.push(Mistake::named_at(*at, "Groupname must not be empty".into(), &nowhere));

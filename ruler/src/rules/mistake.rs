@@ -1,4 +1,4 @@
-//! What is wrong in a rule file, and where.
+//! The error type for rule files, with source positions.
 
 use std::fmt;
 
@@ -6,28 +6,28 @@ use serde::Serialize;
 
 use crate::yaml::Position;
 
-/// One mistake in a rule file.
+/// One error in a rule file.
 ///
-/// `at` is the place for people and editors. `Display` writes the mistake as Prometheus does, which names a place for
-/// some kinds of mistakes, two for one of them, and none for others.
+/// `at` is the position for users and editors. `Display` formats the error as Prometheus does, which prints
+/// zero, one or two positions depending on the kind of error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Mistake {
-    /// Where it is.
+    /// The position of the error.
     pub at: Position,
-    /// What is wrong, with the group and the rule.
+    /// The message, which names the group and the rule.
     pub text: String,
-    /// The places that Prometheus names.
+    /// The positions that Prometheus prints.
     #[serde(skip)]
     named: Vec<Position>,
 }
 
 impl Mistake {
-    /// A mistake whose place Prometheus names as well.
+    /// Creates an error whose position Prometheus also prints.
     pub(super) fn new(at: Position, text: String) -> Self {
         Self { at, text, named: vec![at] }
     }
 
-    /// A mistake for which Prometheus names other places, or none.
+    /// Creates an error for which Prometheus prints other positions, or none.
     pub(super) fn named_at(at: Position, text: String, named: &[Position]) -> Self {
         Self { at, text, named: named.to_vec() }
     }

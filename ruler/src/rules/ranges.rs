@@ -1,4 +1,5 @@
-//! To catch up with missed slots: one range query has the answers that an instant query would give at each of them.
+//! Helpers to catch up on missed evaluations: one range query replaces an instant query at each missed
+//! evaluation time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,14 +9,14 @@ use saturn_promql::{SampleValue, VectorSample, parse};
 
 use super::group::Group;
 
-/// What alerts write.
+/// The metrics that alerting rules write.
 const OF_ALERTS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
-/// What means one thing in an instant query, and another in a range query.
+/// Functions whose results differ between an instant query and a range query.
 const OF_RANGES: [&str; 4] = ["start()", "end()", "step()", "range()"];
 
 impl Group {
-    /// The queries whose answers at several slots are known before the first of these is evaluated: they do not read what
-    /// the group writes.
+    /// The queries that can run for several evaluation times in advance, because they read no series that the
+    /// group writes.
     pub fn queries_ahead(&self) -> BTreeSet<&str> {
         let written: BTreeSet<&str> =
             self.rules.iter().map(|rule| rule.name.as_str()).chain(OF_ALERTS).collect();
@@ -35,7 +36,7 @@ impl Group {
     }
 }
 
-/// The answers of an instant query that are in that of a range query, by time.
+/// Splits the result of a range query into one instant vector per timestamp.
 pub fn instants(series: &[SeriesColumns]) -> BTreeMap<TimestampMs, Vec<VectorSample>> {
     let mut answers: BTreeMap<TimestampMs, Vec<VectorSample>> = BTreeMap::new();
     for one in series {

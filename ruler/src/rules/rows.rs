@@ -1,11 +1,12 @@
-//! The state of a group as rows, each with a key and a JSON text: a store changes only those that a slot changed.
+//! Encodes a group's state as key-value entries with JSON values, so that a store rewrites only the entries
+//! that an evaluation changed.
 //!
 //! ```text
-//! slot                the last slot
-//! abandoned           series of rules that are gone
-//! rule/N              health of the rule at place N
-//! alert/N/HASH        an alert of it
-//! series/N/HASH       a series that it writes
+//! slot                time of the last evaluation
+//! abandoned           series of removed rules
+//! rule/N              health of the rule at index N
+//! alert/N/HASH        an alert of that rule
+//! series/N/HASH       a series that the rule writes
 //! ```
 
 use saturn_model::{Labels, TimestampMs};
@@ -18,11 +19,11 @@ use super::group::Group;
 use super::serial::Pairs;
 use super::state::{AlertChange, Changes, GroupState, RuleState, SeriesChange};
 
-/// Series of a rule of which rows are kept. Those of a rule that writes more get no stale markers after a change of the
-/// owner: queries then see them for the lookback.
+/// Maximum number of series per rule that are stored as entries. Further series get no stale markers after a
+/// change of shard leader, so queries see them until the lookback ends.
 const SERIES_KEPT_MAX: usize = 10_000;
 
-/// A row with its new text; without one it is removed.
+/// The key and new value of an entry. `None` deletes the entry.
 pub type StateRow = (String, Option<String>);
 
 fn put(key: String, value: &impl Serialize) -> StateRow {
@@ -47,8 +48,8 @@ fn series_row(rule: usize, labels: &Labels, is_written: bool) -> StateRow {
 }
 
 impl Changes {
-    /// The rows that these changes write and remove. That of the slot is the last: whoever writes them in parts has done
-    /// the slot with the last part.
+    /// The entries to write and delete for these changes. The evaluation time comes last, so that a caller
+    /// that writes in batches completes the evaluation with the last batch.
     pub fn rows(&self) -> Vec<StateRow> {
         let alerts = self.alerts.iter();
         let alerts =
@@ -63,7 +64,7 @@ impl Changes {
 }
 
 impl GroupState {
-    /// All rows of the state.
+    /// Encodes the whole state as entries.
     pub fn rows(&self) -> Vec<StateRow> {
         let mut rows = Vec::new();
         for (place, rule) in self.rules.iter().enumerate() {
@@ -81,10 +82,10 @@ impl GroupState {
         rows
     }
 
-    /// The state that rows hold. Rows that this version does not know are left out.
+    /// Decodes the state from entries. Entries that this version does not know are ignored.
     ///
     /// # Errors
-    /// If a text is damaged.
+    /// Fails if a value is corrupt.
     pub fn from_rows<'a>(
         group: &Group,
         rows: impl IntoIterator<Item = (&'a str, &'a [u8])>,

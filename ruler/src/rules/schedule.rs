@@ -1,56 +1,57 @@
-//! The slots of a group: the times at which it is evaluated.
+//! Computes the evaluation times of a rule group.
 
 use saturn_model::{TenantId, TimestampMs};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::group::Group;
 
-/// The longest time that is caught up after an outage.
+/// Maximum age of the missed evaluations that are caught up after an outage.
 pub const CATCH_UP_MS_MAX: i64 = 3_600_000;
 
-/// The slots of one group: a multiple of the interval, plus a phase that only depends on the group's name. So groups are
-/// spread over the interval, and keep their times over restarts and moves.
+/// The evaluation times of one group: multiples of the interval plus a phase that is hashed from the tenant,
+/// namespace and group name. This spreads groups over the interval and keeps their times stable across
+/// restarts and moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Schedule {
-    /// Time between two slots.
+    /// The time between two evaluations.
     pub interval_ms: i64,
-    /// How far each slot is behind a multiple of the interval.
+    /// The offset of each evaluation from a multiple of the interval.
     pub phase_ms: i64,
 }
 
-/// Slots that passed without an evaluation.
+/// Evaluation times that passed without an evaluation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Missed {
-    /// Those to catch up with, from old to new.
+    /// The evaluation times to catch up on, oldest first.
     pub slots: Vec<TimestampMs>,
-    /// The first and the last of the slots that are too old for that.
+    /// The first and last of the evaluation times that are too old to catch up on.
     pub gap: Option<(TimestampMs, TimestampMs)>,
 }
 
 impl Schedule {
-    /// The slots of a group. `default_interval_ms` is for groups that do not set theirs.
+    /// Returns the schedule of a group. `default_interval_ms` applies to groups that set no interval.
     pub fn of(tenant: &TenantId, namespace: &str, group: &Group, default_interval_ms: i64) -> Self {
         let interval_ms = group.interval_ms.unwrap_or(default_interval_ms).max(1);
         if group.is_aligned {
             return Self { interval_ms, phase_ms: 0 };
         }
-        // No name can hold the separator.
+        // Names cannot contain the separator.
         let key = [tenant.as_str(), namespace, &group.name].join("\0");
         let phase = xxh3_64(key.as_bytes()) % interval_ms.unsigned_abs();
         Self { interval_ms, phase_ms: phase.cast_signed() }
     }
 
-    /// The last slot that is not later than `time`.
+    /// The latest evaluation time at or before `time`.
     pub fn at_or_before(&self, time: TimestampMs) -> TimestampMs {
         TimestampMs(time.0 - (time.0 - self.phase_ms).rem_euclid(self.interval_ms))
     }
 
-    /// The first slot that is later than `time`.
+    /// The earliest evaluation time after `time`.
     pub fn next_after(&self, time: TimestampMs) -> TimestampMs {
         TimestampMs(self.at_or_before(time).0 + self.interval_ms)
     }
 
-    /// The slots after `last`, which was evaluated, up to `now`.
+    /// The evaluations that were due after the last completed one, `last`, up to `now`.
     pub fn missed(&self, last: TimestampMs, now: TimestampMs) -> Missed {
         let (first, end) = (self.next_after(last), self.at_or_before(now));
         let begin = first.max(self.next_after(TimestampMs(now.0 - CATCH_UP_MS_MAX)));

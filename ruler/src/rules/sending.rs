@@ -1,7 +1,8 @@
-//! Which alerts external Alertmanagers are told of, and when.
+//! Selects the alerts to send to external Alertmanagers.
 //!
-//! An alert is sent when it fires, again each [`Sending::resend_delay_ms`] so that it does not expire there, and when it is
-//! resolved. This goes on while its rule fails or its data is incomplete: an error resolves nothing.
+//! An alert is sent when it starts firing, again every [`SendOptions::resend_delay_ms`] so that it does not
+//! expire there, and when it resolves. Resending continues while the rule fails or its data is incomplete,
+//! because an error never resolves an alert.
 
 use std::collections::BTreeMap;
 
@@ -14,40 +15,40 @@ use super::evaluation::Surroundings;
 use super::group::Group;
 use super::state::GroupState;
 
-/// Most alerts of one request to an Alertmanager.
+/// Maximum number of alerts in one request to an Alertmanager.
 pub const ALERTS_PER_REQUEST_MAX: usize = 256;
 
-/// How alerts are sent.
+/// Options for sending a group's alerts.
 #[derive(Clone, Copy, Debug)]
 pub struct Sending<'a> {
     /// Time after which an alert is sent again.
     pub resend_delay_ms: i64,
-    /// The interval of the group.
+    /// The group's evaluation interval.
     pub interval_ms: i64,
-    /// The labels and the address of the server.
+    /// The server's external labels and URL.
     pub surroundings: Surroundings<'a>,
 }
 
-/// An alert as Alertmanager's API v2 takes it.
+/// An alert in the request format of Alertmanager's API v2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PostedAlert {
-    /// Its labels, and those of the server.
+    /// The alert's labels, plus the external labels.
     pub labels: BTreeMap<String, String>,
-    /// Its texts.
+    /// The alert's annotations.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// When it began to fire.
+    /// The time at which the alert started firing.
     pub starts_at: String,
-    /// When it was resolved, or when it expires if nothing more is heard of it.
+    /// The time at which the alert was resolved, or at which it expires unless it is resent.
     pub ends_at: String,
-    /// Where its expression can be looked at.
+    /// A link to the alert's expression.
     #[serde(rename = "generatorURL")]
     pub generator_url: String,
 }
 
 impl PostedAlert {
-    /// An alert that no rule made.
+    /// Creates an alert that does not come from a rule.
     pub fn new<const L: usize, const A: usize>(
         labels: [(&str, &str); L],
         annotations: [(&str, &str); A],
@@ -65,9 +66,10 @@ impl PostedAlert {
     }
 }
 
-/// The alerts of a group to send after a slot, rule by rule. The state remembers that they were sent.
+/// Returns the alerts of a group to send after an evaluation, in rule order, and marks them as sent in
+/// `state`.
 ///
-/// Call it for every slot, once the slot's changes are committed.
+/// Call this after every evaluation, once its changes are committed.
 pub fn alerts_to_send(
     group: &Group,
     state: &mut GroupState,
@@ -111,7 +113,7 @@ fn with_external(labels: &Labels, external: &Labels) -> BTreeMap<String, String>
     pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// The address of a graph of `query`.
+/// The URL of a graph of `query`.
 fn graph_url(external_url: &str, query: &str) -> String {
     let mut escaped = String::with_capacity(query.len());
     for byte in query.bytes() {
@@ -126,7 +128,7 @@ fn graph_url(external_url: &str, query: &str) -> String {
     format!("{}/graph?g0.expr={escaped}&g0.tab=1", external_url.trim_end_matches('/'))
 }
 
-/// RFC 3339 with milliseconds.
+/// Formats a timestamp as RFC 3339 with milliseconds.
 fn milliseconds(time: TimestampMs) -> String {
     format!("{:.3}", Timestamp::from_millisecond(time.0).unwrap_or(Timestamp::UNIX_EPOCH))
 }

@@ -1,10 +1,11 @@
-//! How label sets and numbers of a group's state are serialised: readable as JSON, exact in any format.
+//! Serde helpers for the label sets and floats in a group's state. The encoding is readable as JSON and
+//! lossless in any format.
 
 use saturn_model::Labels;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A label set, as the list of its pairs.
+/// A label set that serializes as a list of pairs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pairs(pub(super) Labels);
 
@@ -22,7 +23,7 @@ impl<'de> Deserialize<'de> for Pairs {
     }
 }
 
-/// One label set.
+/// Serializes one label set.
 pub(super) mod labels {
     use super::{Deserialize, Deserializer, Labels, Pairs, Serialize, Serializer};
 
@@ -35,7 +36,7 @@ pub(super) mod labels {
     }
 }
 
-/// Many label sets.
+/// Serializes a collection of label sets.
 pub(super) mod label_sets {
     use super::{Deserialize, Deserializer, Labels, Pairs, Serializer};
 
@@ -57,7 +58,7 @@ pub(super) mod label_sets {
     }
 }
 
-/// The bits of a float: JSON has neither NaN nor infinities.
+/// Serializes a float as its bits, because JSON has neither NaN nor infinities.
 pub(super) mod bits {
     use super::{Deserialize, Deserializer, Serializer};
 

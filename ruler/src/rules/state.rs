@@ -1,8 +1,8 @@
-//! What a group remembers from slot to slot, and the rows in which that changes.
+//! The state that a rule group keeps between evaluations, and the changes that one evaluation makes to it.
 //!
-//! The state is plain data. A server commits the [`Changes`] of each slot as rows, and a new owner of the group reads them:
-//! so it goes on where the last one stopped. Values and texts of alerts that stay as they are are in no
-//! row; the next evaluation renews them.
+//! The state is plain data. The server commits the [`GroupChanges`] of each evaluation as entries, and a new
+//! shard leader reads them to continue where the previous one stopped. New values and annotations of
+//! otherwise unchanged alerts are not committed; the next evaluation recomputes them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,14 +14,14 @@ use super::alert::{Alert, AlertState, Alerts, alert_series};
 use super::group::{Group, Rule, RuleKind};
 use super::serial;
 
-/// The state of a group.
+/// The state of a rule group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupState {
-    /// The last slot that was evaluated.
+    /// The time of the last evaluation.
     pub last_slot: Option<TimestampMs>,
-    /// Parallel to the group's rules.
+    /// One state for each rule of the group, in the same order.
     pub rules: Vec<RuleState>,
-    /// Series of rules that are gone. They get stale markers at the next slot.
+    /// Series of removed rules. They get stale markers at the next evaluation.
     #[serde(with = "serial::label_sets")]
     pub abandoned: BTreeSet<Labels>,
 }
@@ -29,89 +29,89 @@ pub struct GroupState {
 /// The state of a rule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RuleState {
-    /// How its last evaluation went.
+    /// The outcome of the rule's last evaluation.
     pub health: Health,
-    /// Its alerts.
+    /// The rule's alerts.
     #[serde(serialize_with = "alerts_to_rows", deserialize_with = "alerts_from_rows")]
     pub alerts: Alerts,
-    /// The series that a recording rule wrote at its last success.
+    /// The series that a recording rule wrote in its last successful evaluation.
     #[serde(with = "serial::label_sets")]
     pub series: BTreeSet<Labels>,
 }
 
-/// How the last evaluation of a rule went.
+/// The outcome of a rule's last evaluation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Health {
-    /// There was none.
+    /// The rule has not been evaluated yet.
     #[default]
     New,
-    /// It succeeded.
+    /// The evaluation succeeded.
     Ok,
-    /// It failed: the alerts stay as they are.
+    /// The evaluation failed. The alerts are unchanged.
     Failed(String),
-    /// A part of the data did not answer: the alerts stay as they are.
+    /// Some data was unavailable. The alerts are unchanged.
     Incomplete {
-        /// The first of the slots in a row without a complete answer.
+        /// The time of the first of the consecutive incomplete evaluations.
         since: TimestampMs,
-        /// What is missing.
+        /// A description of the missing data.
         missing: String,
     },
 }
 
-/// What a slot changed: a row for each alert, series and rule that is not as before.
+/// The changes that one evaluation made: one item for each alert, series and rule health that differs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Changes {
-    /// The slot.
+    /// The evaluation time.
     pub slot: TimestampMs,
-    /// Alerts, by rule and identity.
+    /// The changed alerts, by rule and label set.
     pub alerts: Vec<AlertChange>,
-    /// Series of recording rules.
+    /// The series that recording rules started or stopped writing.
     pub series: Vec<SeriesChange>,
-    /// Rules with another health than before.
+    /// The rules whose health changed, by index.
     pub health: Vec<(usize, Health)>,
 }
 
-/// An alert that is new, changed its state, or is forgotten.
+/// An alert that was created, changed its state, or was dropped.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AlertChange {
-    /// The rule's place in its group.
+    /// The rule's index in its group.
     pub rule: usize,
-    /// The alert's identity.
+    /// The labels that identify the alert.
     #[serde(with = "serial::labels")]
     pub labels: Labels,
-    /// Its state before; `None` if it is new.
+    /// The previous state; `None` if the alert is new.
     pub before: Option<AlertState>,
-    /// The alert now; `None` if it is forgotten.
+    /// The updated alert; `None` if it was dropped.
     pub after: Option<Alert>,
 }
 
-/// A series that a recording rule began or ceased to write.
+/// A series that a recording rule started or stopped writing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeriesChange {
-    /// The rule's place in its group.
+    /// The rule's index in its group.
     pub rule: usize,
-    /// The series.
+    /// The series' labels.
     #[serde(with = "serial::labels")]
     pub labels: Labels,
-    /// Whether the rule writes it now.
+    /// Whether the rule now writes the series.
     pub is_written: bool,
 }
 
 impl RuleState {
-    /// The series that the rule wrote at its last success.
+    /// The series that the rule wrote in its last successful evaluation.
     pub(super) fn written(&self) -> BTreeSet<Labels> {
         alert_series(&self.alerts).into_keys().chain(self.series.iter().cloned()).collect()
     }
 }
 
 impl GroupState {
-    /// The state of a group that was never evaluated.
+    /// The state of a group that has never been evaluated.
     pub fn new(group: &Group) -> Self {
         Self { rules: vec![RuleState::default(); group.rules.len()], ..Self::default() }
     }
 
-    /// The state with which a changed group begins: rules with the same name and labels keep theirs, the first of them
-    /// that of the first and so on.
+    /// Carries the state over to a changed group definition. Rules with the same name and labels keep their
+    /// state; duplicates are paired in order.
     pub fn hand_over(mut self, from: &Group, to: &Group) -> Self {
         let key = |group: &Group, rule: &Rule| {
             let labels = group.labels_of(rule).into_iter();
@@ -128,14 +128,14 @@ impl GroupState {
         self
     }
 
-    /// Stale markers for all series of the group, for when it is gone for good. A group that was renamed writes the same
-    /// series: wait for two intervals, and leave out what others write by then.
+    /// Returns stale markers for all series of a deleted group. A renamed group writes the same series, so
+    /// the caller should wait two intervals and skip the series that other groups write by then.
     pub fn farewell(&self, time: TimestampMs) -> Vec<VectorSample> {
         let series = self.rules.iter().flat_map(RuleState::written).chain(self.abandoned.iter().cloned());
         series.collect::<BTreeSet<Labels>>().into_iter().map(|labels| stale_marker(labels, time)).collect()
     }
 
-    /// What is different from the state before the slot.
+    /// Computes the changes from the state before the evaluation.
     pub(super) fn changes_since(&self, before: &Self, slot: TimestampMs) -> Changes {
         let mut changes = Changes { slot, alerts: Vec::new(), series: Vec::new(), health: Vec::new() };
         for (rule, (old, new)) in before.rules.iter().zip(&self.rules).enumerate() {
@@ -153,7 +153,7 @@ impl GroupState {
 }
 
 impl Changes {
-    /// Whether only the slot is new. A server need not commit that each time.
+    /// Whether only the evaluation time changed. The server does not need to commit that every time.
     pub fn is_empty(&self) -> bool {
         self.alerts.is_empty() && self.series.is_empty() && self.health.is_empty()
     }
@@ -176,7 +176,7 @@ fn changed_alerts(rule: usize, before: &Alerts, after: &Alerts) -> Vec<AlertChan
     gone.chain(kept).map(change).collect()
 }
 
-/// Says that a series ended.
+/// Builds the stale marker that ends a series.
 pub(super) fn stale_marker(labels: Labels, timestamp: TimestampMs) -> VectorSample {
     VectorSample { labels, timestamp, value: SampleValue::Float(f64::from_bits(STALE_NAN_BITS)) }
 }

@@ -1,4 +1,4 @@
-//! Rule tests in promtool's format: what a file says. [`TestFile::run`] runs it.
+//! Parses rule unit tests in promtool's format. [`TestFile::run`] runs them.
 
 mod run;
 
@@ -17,32 +17,32 @@ const MINUTE_MS: i64 = 60_000;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TestFile {
-    /// The files with the rules, as patterns relative to this file.
+    /// The rule files, as patterns relative to this file.
     #[serde(default)]
     pub rule_files: Vec<String>,
-    /// Time between two evaluations of all groups.
+    /// The evaluation interval of all groups.
     #[serde(rename = "evaluation_interval", default, deserialize_with = "duration")]
     evaluation_interval_ms: i64,
-    /// Groups in the order in which they are evaluated.
+    /// Group names in evaluation order.
     #[serde(default)]
     group_eval_order: Vec<String>,
-    /// Whether a value may be the next one above or below.
+    /// Whether a float may differ from the expected value by one unit in the last place.
     #[serde(default)]
     fuzzy_compare: bool,
     #[serde(default)]
     tests: Vec<Test>,
 }
 
-/// Series, and what rules make of them.
+/// One test: input series, and the expected alerts and query results.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Test {
     #[serde(default)]
     name: String,
-    /// Time between two samples of the input.
+    /// The interval between input samples.
     #[serde(rename = "interval", default, deserialize_with = "duration")]
     interval_ms: i64,
-    /// The time that the test calls 0.
+    /// The timestamp that corresponds to time 0 in the test.
     #[serde(rename = "start_timestamp", default, deserialize_with = "timestamp")]
     start: TimestampMs,
     #[serde(default)]
@@ -65,7 +65,7 @@ struct InputSeries {
     values: String,
 }
 
-/// The alerts that fire at a time.
+/// The alerts that are expected to fire at a given time.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct AlertCheck {
@@ -77,7 +77,7 @@ struct AlertCheck {
     exp_alerts: Vec<ExpectedAlert>,
 }
 
-/// An alert without its `alertname`.
+/// An expected alert, without its `alertname`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct ExpectedAlert {
@@ -85,7 +85,7 @@ struct ExpectedAlert {
     exp_annotations: BTreeMap<String, String>,
 }
 
-/// The result of a query at a time.
+/// The expected result of a query at a given time.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ExprCheck {
@@ -101,11 +101,11 @@ struct ExprCheck {
 struct ExpectedSample {
     labels: String,
     value: f64,
-    /// If it is there, the value has no meaning.
+    /// The expected native histogram. If set, `value` is ignored.
     histogram: String,
 }
 
-/// Reads a file of rule tests. The error names the line.
+/// Parses a file of rule tests. Errors include the line number.
 pub fn parse_test_file(text: &str) -> Result<TestFile, String> {
     if text.trim().is_empty() {
         return Err("the file is empty".into());
@@ -132,7 +132,7 @@ fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     parse_duration(&String::deserialize(from)?).map_err(serde::de::Error::custom)
 }
 
-/// RFC 3339, or seconds since 1970.
+/// Deserializes an RFC 3339 timestamp or Unix seconds.
 fn timestamp<'de, D: Deserializer<'de>>(from: D) -> Result<TimestampMs, D::Error> {
     let text = String::deserialize(from)?;
     if let Ok(time) = text.parse::<Timestamp>() {

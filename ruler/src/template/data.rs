@@ -1,4 +1,4 @@
-//! What a notification template sees, and the JSON that webhooks receive of it.
+//! The data that is passed to notification templates, and its JSON form for webhooks.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,18 @@ use serde::{Serialize, Serializer};
 /// Labels or annotations by name.
 pub type Pairs = BTreeMap<String, String>;
 
-/// Whether an alert, or any alert of a group, still fires.
+/// Whether an alert, or any alert of a group, is still firing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AlertStatus {
-    /// It fires.
+    /// The alert is firing.
     Firing,
-    /// It is over.
+    /// The alert is resolved.
     Resolved,
 }
 
 impl AlertStatus {
-    /// The word that templates and receivers see.
+    /// The status string that templates and receivers see.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Firing => "firing",
@@ -32,51 +32,52 @@ impl AlertStatus {
 /// One alert of a notification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alert {
-    /// What identifies the alert.
+    /// The labels that identify the alert.
     pub labels: Pairs,
-    /// What describes it.
+    /// The alert's annotations.
     pub annotations: Pairs,
-    /// When it began to fire.
+    /// The time at which the alert started firing.
     pub starts_at: TimestampMs,
-    /// When it was resolved; `None` while it fires, whatever end its sender announced.
+    /// The time at which the alert was resolved. `None` while it is firing, even if its client set an end
+    /// time.
     pub resolved_at: Option<TimestampMs>,
-    /// Where its expression can be seen.
+    /// A link to the alert's expression.
     pub generator_url: String,
 }
 
 impl Alert {
-    /// Whether it fires.
+    /// Whether the alert is firing or resolved.
     pub fn status(&self) -> AlertStatus {
         if self.resolved_at.is_some() { AlertStatus::Resolved } else { AlertStatus::Firing }
     }
 
-    /// The identity that receivers know it by: 16 hexadecimal digits of its labels' [`fingerprint`].
+    /// The id that receivers see: the [`fingerprint`] of the labels as 16 hexadecimal digits.
     pub fn fingerprint(&self) -> String {
         format!("{:016x}", fingerprint(&self.labels))
     }
 }
 
-/// All that a notification template sees. What follows from the alerts, such as the status and the common labels, is
-/// computed from them.
+/// The data that a notification template is expanded with. Derived values, such as the status and the common
+/// labels, are computed from the alerts.
 ///
-/// Its JSON holds the fields of a webhook's body from `receiver` to `externalURL`, in that order, and then `acknowledgeURL` if
-/// there is one.
+/// It serializes as the fields of a webhook body from `receiver` to `externalURL`, in that order, followed by
+/// `acknowledgeURL` if that is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Data {
-    /// The receiver's name as configured. Templates and JSON see it quoted for regular expressions, as
-    /// Alertmanager's own links expect it.
+    /// The receiver's name as configured. Templates and JSON get it with regex metacharacters escaped, as
+    /// Alertmanager's own links expect.
     pub receiver: String,
     /// The group's alerts.
     pub alerts: Vec<Alert>,
-    /// Why the notification is sent, such as `first notification`.
+    /// The reason for the notification, such as `first notification`.
     pub notification_reason: String,
     /// The labels that the group's alerts are grouped by.
     pub group_labels: Pairs,
-    /// Labels of the route: templates themselves, which `routeLabels` expands.
+    /// The route's labels. Their values are templates, which `routeLabels` expands.
     pub route_labels: Pairs,
-    /// Where users reach the server, without a slash at the end.
+    /// The server's external URL, without a trailing slash.
     pub external_url: String,
-    /// Where a person says that they take care of the alerts; empty if there is no such place.
+    /// The acknowledgement link; empty if there is none.
     pub acknowledge_url: String,
 }
 
@@ -97,7 +98,7 @@ impl Data {
         common(self.alerts.iter().map(|alert| &alert.annotations))
     }
 
-    /// The receiver's name, quoted for regular expressions as Go quotes it.
+    /// The receiver's name, with regex metacharacters escaped as in Go.
     pub fn quoted_receiver(&self) -> String {
         let mut quoted = String::with_capacity(self.receiver.len());
         for c in self.receiver.chars() {
@@ -119,7 +120,7 @@ fn common<'a>(mut sets: impl Iterator<Item = &'a Pairs>) -> Pairs {
     shared
 }
 
-/// The hash by which Prometheus and its receivers identify a label set: FNV-1a over names and values in order.
+/// Prometheus's fingerprint of a label set: FNV-1a over the sorted names and values.
 pub fn fingerprint(labels: &Pairs) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     let mut add = |byte: u8| hash = (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
@@ -132,7 +133,7 @@ pub fn fingerprint(labels: &Pairs) -> u64 {
     hash
 }
 
-/// A time as Go's JSON has it; that of an alert without end is Go's zero time.
+/// Formats a timestamp as in Go's JSON. `None` becomes Go's zero time.
 fn json_time(time: Option<TimestampMs>) -> String {
     let time = time.and_then(|time| jiff::Timestamp::from_millisecond(time.0).ok());
     time.map_or_else(|| "0001-01-01T00:00:00Z".into(), |time| time.to_string())
@@ -171,7 +172,8 @@ impl Serialize for Data {
     }
 }
 
-/// JSON as Go writes it: without spaces, and with `<`, `>`, `&` and the line separators of JavaScript escaped.
+/// Serializes JSON as Go does: without spaces, and with `<`, `>`, `&` and JavaScript's line separators
+/// escaped.
 pub fn json_of(value: &impl Serialize) -> Result<String, serde_json::Error> {
     let json = serde_json::to_string(value)?;
     let mut escaped = String::with_capacity(json.len());

@@ -1,14 +1,14 @@
-//! Why a template gives no text.
+//! The error type for parsing and executing templates.
 
 use thiserror::Error;
 
-/// Why a template gives no text. The texts are those of Go's packages.
+/// An error from parsing or executing a template. The messages match Go's.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TemplateError {
-    /// The text is no template: whoever wrote it must change it, whatever the data.
+    /// The template has a syntax error, so it fails with any data.
     #[error("{0}")]
     Parse(String),
-    /// The template fails with this data.
+    /// The template failed with the given data.
     #[error("{0}")]
     Execute(String),
 }

@@ -1,4 +1,4 @@
-//! Walks a template's tree, evaluates its pipelines and writes what they print.
+//! The template executor: walks the syntax tree, evaluates pipelines and writes their output.
 
 mod call;
 
@@ -13,16 +13,16 @@ use super::set::TemplateSet;
 use super::syntax::{Branch, Definition, Keyword, Node, Operand, Pipe, Source, Term};
 use super::value::Value;
 
-/// What an expansion works with.
+/// The templates, functions and environment that an expansion uses.
 #[derive(Clone, Copy)]
 pub(super) struct Setting<'t> {
     pub(super) templates: &'t TemplateSet,
-    /// The functions beside Go's own.
+    /// The functions that are available in addition to Go's builtins.
     pub(super) functions: &'static [Function],
     pub(super) outside: &'t dyn Outside,
 }
 
-/// Where the text goes.
+/// The output of an expansion: plain text, or HTML with contextual escaping.
 pub(super) enum Output {
     Text(Buffer),
     Html(HtmlWriter),
@@ -47,7 +47,7 @@ impl Output {
         Ok(())
     }
 
-    /// The whole text.
+    /// Returns the complete output.
     pub(super) fn finish(self) -> Result<String, String> {
         match self {
             Self::Text(buffer) => buffer.finish(),
@@ -55,7 +55,7 @@ impl Output {
         }
     }
 
-    /// Ends an expansion that writes too much at once, rather than at its end.
+    /// Fails if the output has exceeded its size limit, so that the expansion stops early.
     fn check(&self) -> Result<(), String> {
         let buffer = match self {
             Self::Text(buffer) => buffer,
@@ -65,7 +65,7 @@ impl Output {
     }
 }
 
-/// The functions of a pipeline's commands: those that escape HTML already count there.
+/// The names of the functions that a pipeline calls. The HTML writer needs them to avoid escaping twice.
 fn functions(pipe: &Pipe) -> Vec<&str> {
     let first = pipe.commands.iter().map(|command| &command.operands[0].term);
     first
@@ -73,7 +73,7 @@ fn functions(pipe: &Pipe) -> Vec<&str> {
         .collect()
 }
 
-/// Runs a template over `data`. The error is Go's, with the place and the node where it happened.
+/// Executes a template with `data`. Errors match Go's, including the position and the failing node.
 pub(super) fn execute(
     setting: Setting<'_>,
     template: &Definition,
@@ -87,7 +87,7 @@ pub(super) fn execute(
     }
 }
 
-/// Why a walk ends early.
+/// The reason for leaving a list of nodes early.
 enum Stop {
     Error(String),
     Break,
@@ -96,7 +96,7 @@ enum Stop {
 
 type Result<T, E = Stop> = std::result::Result<T, E>;
 
-/// The node that errors quote.
+/// The node and position that an error refers to.
 #[derive(Clone, Copy)]
 struct Place<'t> {
     position: usize,
@@ -116,7 +116,7 @@ impl<'t> Place<'t> {
     }
 }
 
-/// One call of a template.
+/// The stack frame of one template invocation.
 struct Frame<'t, 'o> {
     setting: Setting<'t>,
     template: &'t Definition,
@@ -131,7 +131,7 @@ impl<'t, 'o> Frame<'t, 'o> {
         Self { setting, template, variables, place: Place { position: 0, node: &"" }, output }
     }
 
-    /// An error at the current place.
+    /// Returns an error at the current location.
     fn error<T>(&self, text: impl Display) -> Result<T> {
         let location = self.template.source.location(self.place.position);
         let (name, node) = (quote(&self.template.name), self.place.node);
@@ -142,7 +142,7 @@ impl<'t, 'o> Frame<'t, 'o> {
         result.or_else(|error| self.error(error))
     }
 
-    /// Runs `walk` one level deeper, unless that is too deep.
+    /// Runs `walk` one nesting level deeper. Fails if that exceeds the depth limit.
     fn nested<T>(&mut self, walk: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let meter = self.setting.outside.meter();
         self.at(meter.enter())?;
@@ -215,7 +215,7 @@ impl<'t, 'o> Frame<'t, 'o> {
         }
     }
 
-    /// Walks the body once for each item, and returns whether there was any.
+    /// Executes the body once for each item. Returns whether there were any items.
     fn items(&mut self, value: &Value, branch: &'t Branch) -> Result<bool> {
         match value {
             Value::Integer(kind, count) => {
@@ -254,10 +254,10 @@ impl<'t, 'o> Frame<'t, 'o> {
         buffer.text().to_string()
     }
 
-    /// Walks the body of a `range` with one item.
+    /// Executes the body of a `range` for one item.
     fn item(&mut self, index: Value, item: Value, branch: &'t Branch) -> Result<()> {
         self.at(self.setting.outside.meter().charge(1))?;
-        // The pipeline has declared the variables already, with the whole value.
+        // The pipeline has already declared the variables, with the whole collection as their value.
         match branch.pipe.variables.as_slice() {
             [] => {}
             [first] => self.assign(first, item.clone())?,
@@ -283,7 +283,7 @@ impl<'t, 'o> Frame<'t, 'o> {
         Ok(())
     }
 
-    /// Evaluates a pipeline, and gives its value to the variables in front of it.
+    /// Evaluates a pipeline, and declares or assigns its variables.
     fn pipe(&mut self, dot: &Value, pipe: &'t Pipe) -> Result<Value> {
         self.place = Place::pipe(pipe);
         let mut last = None;

@@ -1,4 +1,4 @@
-//! What functions and methods have in common: the types that they take, and what they may use.
+//! Common definitions for template functions and methods: signatures, the environment and the cost meter.
 
 pub(super) mod builtins;
 pub(super) mod methods;
@@ -16,20 +16,21 @@ use super::value::{IntegerKind, ListKind, StructKind, TextKind, Value};
 pub(super) struct Function {
     pub(super) name: &'static str,
     pub(super) fixed: &'static [Parameter],
-    /// The type of any number of further arguments.
+    /// The type of the variadic arguments, if there are any.
     pub(super) further: Option<Parameter>,
     pub(super) call: Call,
 }
 
-/// Gets arguments of the right number and types; a method's receiver comes first.
+/// The implementation of a function. The number and types of the arguments are already checked. A method's
+/// receiver comes first.
 type Call = fn(&dyn Outside, &[Value]) -> Result<Value, String>;
 
-/// A function with a fixed number of arguments.
+/// Defines a function with a fixed number of arguments.
 const fn fixed(name: &'static str, fixed: &'static [Parameter], call: Call) -> Function {
     Function { name, fixed, further: None, call }
 }
 
-/// A function that takes any number of further arguments.
+/// Defines a variadic function.
 const fn open(name: &'static str, fixed: &'static [Parameter], further: Parameter, call: Call) -> Function {
     Function { name, fixed, further: Some(further), call }
 }
@@ -37,9 +38,9 @@ const fn open(name: &'static str, fixed: &'static [Parameter], further: Paramete
 /// The type of a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Parameter {
-    /// Anything; nil arrives as nil.
+    /// Any value. Nil is passed as nil.
     Any,
-    /// Anything; nil arrives as nothing. Go's own functions have it.
+    /// Any value. Nil is passed as a missing value. Go's builtins use this type.
     Reflected,
     Text,
     Texts,
@@ -80,7 +81,7 @@ impl Parameter {
         }
     }
 
-    /// What nil becomes, if the type has a nil.
+    /// The nil value of the type, if it has one.
     pub(super) fn nil(self) -> Option<Value> {
         match self {
             Self::Any | Self::Sample => Some(Value::Nil),
@@ -93,18 +94,18 @@ impl Parameter {
     }
 }
 
-/// What functions may use beside their arguments.
+/// The environment that functions can access in addition to their arguments.
 pub(super) trait Outside {
-    /// The budget of the expansion.
+    /// The cost meter of the expansion.
     fn meter(&self) -> &Meter;
 
     /// The time of the expansion in milliseconds.
     fn now(&self) -> i64;
 
-    /// Where users reach the server.
+    /// The server's external URL.
     fn external_url(&self) -> &str;
 
-    /// Where a person says that they take care of the alerts; empty if there is no such place.
+    /// The acknowledgement link; empty if there is none.
     fn acknowledge_url(&self) -> &str {
         ""
     }
@@ -116,7 +117,7 @@ pub(super) trait Outside {
     fn route_label(&self, name: &str) -> Result<String, String>;
 }
 
-/// Counts what an expansion costs, with all that it expands in turn.
+/// Tracks the steps and depth of an expansion, including nested expansions.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     steps: Cell<u64>,
@@ -124,13 +125,14 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    /// Takes steps from the budget, unless it is used up.
+    /// Charges steps to the budget. Fails if the budget is exhausted.
     pub(super) fn charge(&self, steps: usize) -> Result<(), String> {
         self.steps.set(self.steps.get().saturating_add(steps as u64));
         if self.steps.get() > STEPS_MAX { Err(format!("takes more than {STEPS_MAX} steps")) } else { Ok(()) }
     }
 
-    /// Goes one level deeper, unless that is too deep. Whoever enters leaves again, except by an error.
+    /// Enters one nesting level. Fails if that exceeds the depth limit. The caller must call `leave`
+    /// afterwards, unless it fails.
     pub(super) fn enter(&self) -> Result<(), String> {
         self.depth.set(self.depth.get() + 1);
         if self.depth.get() > DEPTH_MAX {
@@ -144,7 +146,7 @@ impl Meter {
     }
 }
 
-/// The text of an argument that is one, as its parameter says.
+/// Returns the string in an argument whose parameter has a string type.
 pub(super) fn text(value: &Value) -> &str {
     if let Value::Text(_, text) = value { text } else { "" }
 }

@@ -1,8 +1,8 @@
-//! Writes HTML: what actions print is escaped as its place in the document demands.
+//! HTML output with contextual escaping: each action's value is escaped for its context in the document.
 //!
-//! Go finds the places by analysis, before a template runs. Here the writer follows the document as it is written,
-//! which gives the same text and always knows the place. So templates whose branches end in different places work,
-//! which Go refuses.
+//! Go determines the contexts by static analysis before a template runs. This writer tracks the context while
+//! it writes, which gives the same output and is never ambiguous. Templates whose branches end in different
+//! contexts therefore work here, although Go rejects them.
 
 mod context;
 mod css;
@@ -15,7 +15,7 @@ use super::value::Value;
 use context::{Attribute, Context, Delimiter, Slash, State, UrlPart};
 use escape::{Escape, escape, text_of};
 
-/// A document that is being written.
+/// Writes an HTML document and tracks the current context.
 #[derive(Default)]
 pub(super) struct HtmlWriter {
     buffer: Buffer,
@@ -27,7 +27,7 @@ impl HtmlWriter {
         &self.buffer
     }
 
-    /// The document, if it ends outside of tags, scripts and the like.
+    /// Returns the document. Fails if it ends inside a tag, script or other non-text context.
     pub(super) fn finish(self) -> Result<String, String> {
         if self.context.state != State::Text {
             return Err(format!("html/template: ends in a non-text context: {}", self.context));
@@ -35,7 +35,7 @@ impl HtmlWriter {
         self.buffer.finish()
     }
 
-    /// Writes the template's own text, without its comments.
+    /// Writes literal template text, with comments removed.
     pub(super) fn text(&mut self, text: &str) -> Result<(), String> {
         let text = text.as_bytes();
         let (mut at, mut written, mut output) = (0, 0, Vec::with_capacity(text.len()));
@@ -56,7 +56,7 @@ impl HtmlWriter {
                     }
                 }
             } else if state.is_comment() && outside {
-                // Comments of scripts and styles separate words.
+                // Comments in scripts and styles separate tokens, so they are replaced by whitespace.
                 match state {
                     State::ScriptBlockComment
                         if text[written..end].iter().any(|byte| b"\n\r".contains(byte)) =>
@@ -91,8 +91,8 @@ impl HtmlWriter {
         Ok(())
     }
 
-    /// Writes what an action prints. `functions` are those of its pipeline: `html` and `urlquery` among them escape
-    /// already.
+    /// Writes the value of an action. `functions` lists the functions in its pipeline, because `html` and
+    /// `urlquery` have already escaped the value.
     pub(super) fn value(&mut self, value: &Value, functions: &[&str]) -> Result<(), String> {
         nudge(&mut self.context);
         let is_unquoted =
@@ -118,7 +118,7 @@ impl HtmlWriter {
         Ok(())
     }
 
-    /// The escapes for the current place, in their order. The place moves behind the value.
+    /// Returns the escapers for the current context, in order, and advances the context past the value.
     fn escapes(&mut self) -> Vec<Escape> {
         let context = &mut self.context;
         let mut escapes = match context.state {
@@ -176,7 +176,7 @@ impl HtmlWriter {
     }
 }
 
-/// Moves from between two states into the one that a value begins.
+/// Moves from a transitional state to the state that a value starts, like Go's `nudge`.
 fn nudge(context: &mut Context) {
     match context.state {
         State::Tag => context.state = State::AttributeName,
@@ -189,7 +189,8 @@ fn nudge(context: &mut Context) {
     }
 }
 
-/// Escapes what a browser would take for a script's end or a comment, although it stands in a literal.
+/// Escapes script tags and comment openers inside a JavaScript literal, where a browser would still interpret
+/// them.
 fn without_script_tags(text: &[u8]) -> Vec<u8> {
     let mut output = Vec::with_capacity(text.len());
     for (at, &byte) in text.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Values as JSON, as Go's `encoding/json` writes them.
+//! Serializes template values as Go's `encoding/json` does.
 
 use super::data::json_of;
 use super::print::{Buffer, format_float};
@@ -59,7 +59,8 @@ fn quoted(text: &str) -> Result<String, String> {
     json_of(&text).map_err(|error| error.to_string())
 }
 
-/// The name of a field in JSON. Notifications' data begin with a small letter, but for an abbreviation.
+/// The JSON name of a struct field. Fields of notification data start with a lowercase letter, and
+/// `NotificationReason` uses snake case.
 fn field_name(kind: StructKind, name: &str) -> String {
     match (kind, name) {
         (StructKind::Data | StructKind::Alert, "NotificationReason") => "notification_reason".into(),
@@ -68,7 +69,7 @@ fn field_name(kind: StructKind, name: &str) -> String {
     }
 }
 
-/// Plain numbers up to 21 digits, then with an exponent.
+/// Formats a float in plain notation from 1e-6 up to 1e21, and with an exponent otherwise.
 fn float(number: f64) -> Result<String, String> {
     if !number.is_finite() {
         return Err(format!("json: unsupported value: {}", format_float(number, 'g', None)));

@@ -1,27 +1,27 @@
-//! What one expansion of a template may cost. Whoever exceeds a limit gets an error that names it.
+//! Resource limits for one template expansion. Exceeding a limit causes an error that names it.
 
-/// Bytes of text that an expansion may write, and that any value in it may hold.
+/// Maximum size in bytes of the output, and of any string produced during the expansion.
 pub const OUTPUT_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of one template's source.
+/// Maximum size of a template's source, in bytes.
 pub const SOURCE_BYTES_MAX: usize = 1 << 20;
 
-/// Steps of an expansion: one for each node that is visited, and one for each 64 bytes that a function reads or
-/// makes. They stand for time, which this crate does not know: a million take less than a second.
+/// Maximum number of steps in an expansion: one for each visited node, and one for each 64 bytes that a
+/// function reads or produces. Steps replace a timeout, because this crate has no clock. A million take less
+/// than a second.
 pub const STEPS_MAX: u64 = 1_000_000;
 
-/// How deeply a template's source may nest actions and parentheses.
+/// Maximum nesting of actions and parentheses in a template's source.
 pub const NESTING_MAX: usize = 100;
 
-/// How deeply templates, branches and parentheses may nest while they are expanded, over all templates that call each
-/// other.
+/// Maximum nesting of templates, branches and parentheses during an expansion, across all template calls.
 pub const DEPTH_MAX: usize = 200;
 
-/// How deeply lists and maps may hold each other.
+/// Maximum nesting of lists and maps.
 pub const VALUE_DEPTH_MAX: usize = 100;
 
-/// Memory of one compiled regular expression.
+/// Maximum size of one compiled regular expression, in bytes.
 pub const REGEX_BYTES_MAX: usize = 1 << 20;
 
-/// Queries that one expansion may run.
+/// Maximum number of queries in one expansion.
 pub const QUERIES_MAX: usize = 100;

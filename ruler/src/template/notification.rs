@@ -1,4 +1,4 @@
-//! Templates of notifications: the defaults of Alertmanager, a tenant's files, and the texts of receivers.
+//! Expands notification templates, using Alertmanager's defaults and a tenant's template files.
 
 use std::cell::RefCell;
 
@@ -13,25 +13,26 @@ use super::time::Time;
 use super::value::{ListKind, MapKind, StructKind, Value};
 use super::{Alert, Data, Pairs, TemplateError};
 
-/// The templates that receivers use unless they are configured otherwise. `NOTICE` beside them names their origin.
+/// The default templates of receivers. The `NOTICE` file in their directory states their origin.
 const DEFAULTS: [&str; 3] = [
     include_str!("defaults/default.tmpl"),
     include_str!("defaults/email.tmpl"),
     include_str!("defaults/later.tmpl"),
 ];
 
-/// The templates that the texts of receivers can call: the defaults, and a tenant's own.
+/// The named templates that receivers can call: the defaults and a tenant's own.
 ///
 /// ```
 /// use saturn_model::TimestampMs;
-/// use saturn_ruler::template::{Alert, Data, NotificationTemplates};
+/// use saturn_ruler::template::{NotificationTemplates, TemplateAlert, TemplateData};
 ///
 /// let file = ("team.tmpl", r#"{{ define "team.title" }}{{ .CommonLabels.alertname }}{{ end }}"#);
 /// let templates = NotificationTemplates::new([file])?;
-/// let data = Data {
+/// let labels = [("alertname".into(), "Down".into())].into();
+/// let data = TemplateData {
 ///     receiver: "team-x".into(),
-///     alerts: vec![Alert { labels: [("alertname".into(), "Down".into())].into(), ..Alert::default() }],
-///     ..Data::default()
+///     alerts: vec![TemplateAlert { labels, ..TemplateAlert::default() }],
+///     ..TemplateData::default()
 /// };
 /// let now = TimestampMs(1_700_000_000_000);
 /// let title = templates.expand_text(r#"{{ template "team.title" . }}: {{ .Status }}"#, &data, now)?;
@@ -42,7 +43,8 @@ const DEFAULTS: [&str; 3] = [
 pub struct NotificationTemplates(TemplateSet);
 
 impl NotificationTemplates {
-    /// Reads files (name and text) behind the defaults. A `define` replaces those of the same name before it.
+    /// Parses the defaults and then `files`, each given as name and content. A `define` replaces earlier
+    /// definitions of the same name.
     pub fn new<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, TemplateError> {
         let mut templates = TemplateSet::default();
         for (name, text) in DEFAULTS.iter().map(|text| ("", *text)).chain(files) {
@@ -51,30 +53,30 @@ impl NotificationTemplates {
         Ok(Self(templates))
     }
 
-    /// Finds what is wrong with a receiver's text that any data would make fail.
+    /// Checks a receiver's template for errors that do not depend on the data.
     pub fn check(&self, text: &str) -> Result<(), TemplateError> {
         self.0.clone().add("", text, &is_function).map(|_| ()).map_err(TemplateError::Parse)
     }
 
-    /// Expands a receiver's text as it is.
+    /// Expands a receiver's template as plain text, without escaping.
     pub fn expand_text(&self, text: &str, data: &Data, now: TimestampMs) -> Result<String, TemplateError> {
         Notification::new(self, data, now).expand(text, Output::Text(Buffer::default()))
     }
 
-    /// Expands a receiver's text as HTML: what actions print is escaped as its place in the document demands.
+    /// Expands a receiver's template as HTML, with contextual escaping.
     pub fn expand_html(&self, text: &str, data: &Data, now: TimestampMs) -> Result<String, TemplateError> {
         Notification::new(self, data, now).expand(text, Output::Html(HtmlWriter::default()))
     }
 }
 
-/// One expansion, with the route's labels that it expands in turn.
+/// The environment of one expansion, including nested expansions of route labels.
 struct Notification<'a> {
     templates: &'a NotificationTemplates,
     data: &'a Data,
     value: Value,
     now: TimestampMs,
     meter: Meter,
-    /// The route's labels that are being expanded.
+    /// The stack of route labels that are being expanded, to detect cycles.
     open_labels: RefCell<Vec<String>>,
 }
 
@@ -150,7 +152,8 @@ fn data_value(data: &Data) -> Value {
         ("CommonAnnotations", labels(&data.common_annotations())),
         ("RouteLabels", labels(&data.route_labels)),
         ("ExternalURL", Value::text(data.external_url.as_str())),
-        // Alertmanager has one more field here. Templates cannot read it, but it shows when one prints all its data.
+        // Alertmanager's struct has an unexported field here. Templates cannot read it, but it appears when
+        // the whole struct is printed.
         ("", Value::Bool(false)),
     ];
     Value::structure(StructKind::Data, fields)

@@ -1,4 +1,4 @@
-//! Values as texts, as Go's package `fmt` writes them.
+//! Formats template values as Go's `fmt` package does.
 
 mod float;
 mod format;
@@ -14,7 +14,8 @@ use verbs::{Flags, pad};
 pub(super) use float::format_float;
 pub(super) use format::sprintf;
 
-/// A text that stops growing beyond the limit. Its writers need not care: whoever asks for the text learns of it.
+/// A string buffer that stops growing at the output limit. Writes never fail; the overflow is reported by
+/// `finish`.
 #[derive(Default)]
 pub(super) struct Buffer {
     text: String,
@@ -31,7 +32,8 @@ impl Buffer {
         }
     }
 
-    /// Whether further writing is in vain. Loops ask, since values can hold each other many times over.
+    /// Whether the limit has been exceeded. Loops must check this, because a value can contain another value
+    /// many times over.
     pub(super) fn is_full(&self) -> bool {
         self.is_full
     }
@@ -40,7 +42,7 @@ impl Buffer {
         &self.text
     }
 
-    /// The text, if it kept within the limit.
+    /// Returns the string, or an error if the limit was exceeded.
     pub(super) fn finish(self) -> Result<String, String> {
         if self.is_full {
             Err(format!("a text has more than {OUTPUT_BYTES_MAX} bytes"))
@@ -50,7 +52,7 @@ impl Buffer {
     }
 }
 
-/// What an action prints: a pointer's target rather than a pointer.
+/// Prints the value of an action. Pointers are dereferenced.
 pub(super) fn print_action(buffer: &mut Buffer, value: &Value) {
     match value {
         Value::Missing | Value::Nil => buffer.push("<no value>"),
@@ -59,7 +61,7 @@ pub(super) fn print_action(buffer: &mut Buffer, value: &Value) {
     }
 }
 
-/// `Sprint`: spaces between operands if neither is a text.
+/// Go's `Sprint`: adds a space between operands if neither is a string.
 pub(super) fn sprint(values: &[Value]) -> Result<String, String> {
     let mut buffer = Buffer::default();
     let is_text = |value: &Value| matches!(value, Value::Text(..));
@@ -72,7 +74,7 @@ pub(super) fn sprint(values: &[Value]) -> Result<String, String> {
     buffer.finish()
 }
 
-/// `Sprintln`: spaces between all operands, and a newline.
+/// Go's `Sprintln`: adds spaces between all operands, and a newline.
 pub(super) fn sprintln(values: &[Value]) -> Result<String, String> {
     let mut buffer = Buffer::default();
     for (index, value) in values.iter().enumerate() {
@@ -85,7 +87,7 @@ pub(super) fn sprintln(values: &[Value]) -> Result<String, String> {
     buffer.finish()
 }
 
-/// The text of a value whose type says how it prints.
+/// The result of the value's Go `String` method, if its type has one.
 pub(super) fn own_text(value: &Value) -> Option<String> {
     let pairs = |pairs: &mut dyn Iterator<Item = (&str, &Value)>| {
         let mut buffer = Buffer::default();
@@ -116,7 +118,7 @@ pub(super) fn own_text(value: &Value) -> Option<String> {
     }
 }
 
-/// Labels in the order that notifications show them: the alert's name first.
+/// Iterates over labels in notification order: `alertname` first, then by name.
 pub(super) fn sorted_labels(map: &Map) -> impl Iterator<Item = (&Rc<str>, &Value)> {
     let is_name = |entry: &(&Rc<str>, &Value)| &**entry.0 == "alertname";
     let first = map.entries.iter().filter(is_name);
@@ -125,7 +127,7 @@ pub(super) fn sorted_labels(map: &Map) -> impl Iterator<Item = (&Rc<str>, &Value
 
 struct Printer<'b> {
     buffer: &'b mut Buffer,
-    /// Whether types' own texts are left out: errors about a verb show the bare value.
+    /// Whether `String` methods are ignored. Bad-verb errors print the underlying value.
     plain: bool,
 }
 
@@ -210,7 +212,7 @@ impl Printer<'_> {
         self.buffer.push(close);
     }
 
-    /// Writes what a verb made of a value, or the error that it makes nothing of it.
+    /// Writes a formatted scalar, or Go's bad-verb error if `text` is `None`.
     fn scalar(&mut self, text: Option<String>, value: &Value, flags: &Flags) {
         if let Some(text) = text {
             return self.buffer.push(&text);

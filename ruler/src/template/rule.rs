@@ -1,4 +1,4 @@
-//! Templates in the labels and annotations of alerting rules.
+//! Expands the label and annotation templates of alerting rules.
 
 use std::cell::Cell;
 
@@ -12,16 +12,17 @@ use super::print::Buffer;
 use super::set::TemplateSet;
 use super::value::{ListKind, MapKind, StructKind, Value};
 
-/// The variables that templates of rules may use. They stand before the text, so they count in the columns of errors.
+/// Declares the variables of rule templates. It is prepended to each template, so it shifts the columns in
+/// errors.
 const VARIABLES: &str = "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}\
                          {{$externalURL := .ExternalURL}}{{$value := .Value}}";
 
-/// A series that `query` found for a template.
+/// A sample returned by the `query` template function.
 #[derive(Clone, Debug)]
 pub struct QueriedSample {
-    /// Its labels.
+    /// The sample's labels.
     pub labels: Labels,
-    /// Its value; 0 for a native histogram.
+    /// The sample's value; 0 for a native histogram.
     pub value: f64,
 }
 
@@ -35,7 +36,7 @@ pub struct QueriedSample {
 ///     external_labels: &Labels::empty(),
 ///     external_url: "http://saturn.example.com",
 ///     now: TimestampMs(1_700_000_000_000),
-///     query: &|expression| Err(format!("no answer to {expression}")),
+///     query: &|expression| Err(format!("no result for {expression}")),
 /// };
 /// let labels = Labels::from_pairs([("instance", "a:9100")]).expect("valid labels");
 /// let summary = templates.expand("HighLoad", "{{ $labels.instance }}: {{ $value }}", &labels, 0.5);
@@ -45,18 +46,18 @@ pub struct QueriedSample {
 pub struct RuleTemplates<'a> {
     /// The labels that the server adds to all its alerts: `$externalLabels`.
     pub external_labels: &'a Labels,
-    /// Where users reach the server: `$externalURL`.
+    /// The server's external URL: `$externalURL`.
     pub external_url: &'a str,
-    /// The time of the evaluation, at which `query` runs.
+    /// The evaluation time, at which `query` runs.
     pub now: TimestampMs,
-    /// Answers the instant queries of the function `query`. It is called while a template is expanded, at most
-    /// [`QUERIES_MAX`](super::limits::QUERIES_MAX) times; its error becomes the template's.
+    /// Runs the instant queries of the `query` function. It is called during expansion, at most
+    /// [`QUERIES_MAX`](super::limits::QUERIES_MAX) times. If it fails, the template fails with its error.
     pub query: &'a dyn Fn(&str) -> Result<Vec<QueriedSample>, String>,
 }
 
 impl RuleTemplates<'_> {
-    /// Expands one label's or annotation's `text` for a sample: `labels` are those of the sample with its metric name,
-    /// before the rule's own.
+    /// Expands the template `text` of one label or annotation for a sample. `labels` are the sample's labels,
+    /// including the metric name and without the rule's labels.
     pub fn expand(
         &self,
         alert: &str,
@@ -87,7 +88,7 @@ impl RuleTemplates<'_> {
     }
 }
 
-/// One expansion.
+/// The environment of one expansion.
 struct Evaluation<'a> {
     templates: &'a RuleTemplates<'a>,
     meter: Meter,
@@ -134,8 +135,8 @@ fn is_function(name: &str) -> bool {
     FUNCTIONS.iter().chain(builtins::FUNCTIONS).any(|function| function.name == name)
 }
 
-/// Finds what is wrong with a template that any data would make fail, such as an unknown function. The error is the
-/// text that Prometheus gives behind `label "x": ` or `annotation "x": `.
+/// Checks a template for errors that do not depend on the data, such as an unknown function. The message is
+/// the one that Prometheus prints after `label "x": ` or `annotation "x": `.
 pub fn check_rule_template(alert: &str, text: &str) -> Result<(), TemplateError> {
     let text = format!("{VARIABLES}{text}");
     let parsed = TemplateSet::default().add(&format!("__alert_{alert}"), &text, &is_function);

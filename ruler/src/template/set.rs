@@ -1,16 +1,16 @@
-//! Templates by name, as they can call each other.
+//! A set of named templates that can call each other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::syntax::{Definition, parse};
 
-/// Templates by name. A clone shares them.
+/// Templates by name. Clones share the parsed templates.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TemplateSet(BTreeMap<String, Arc<Definition>>);
 
 impl TemplateSet {
-    /// Reads a text, adds the templates that it defines, and returns the text itself as a template.
+    /// Parses `text`, adds the templates that it defines, and returns its top-level template.
     pub(super) fn add(
         &mut self,
         name: &str,
@@ -20,7 +20,8 @@ impl TemplateSet {
         let definitions: Vec<_> = parse(name, text, is_function)?.into_iter().map(Arc::new).collect();
         let main = definitions[0].clone();
         for definition in definitions {
-            // An empty definition does not replace another: Go takes it for a file of definitions.
+            // An empty template does not replace an existing one, because Go treats it as a file that only
+            // has definitions.
             if !(definition.is_empty() && self.0.contains_key(&definition.name)) {
                 self.0.insert(definition.name.clone(), definition);
             }

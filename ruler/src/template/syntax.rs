@@ -1,4 +1,4 @@
-//! The syntax of templates: characters to tokens, tokens to trees. Errors have Go's texts.
+//! Lexer, parser and syntax tree for Go templates. The error messages match Go's.
 
 mod lexer;
 mod literal;

@@ -1,15 +1,15 @@
-//! Times and durations as Go writes and reads them.
+//! Formats and parses times and durations as Go does.
 
 mod layout;
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
-/// A point in time, seen in a time zone.
+/// A timestamp with a time zone, like Go's `time.Time`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Time(ZonedDateTime);
 
-/// The months by number from 1.
+/// The month names, starting with month 1.
 const MONTHS: [&str; 12] = [
     "January",
     "February",
@@ -25,10 +25,10 @@ const MONTHS: [&str; 12] = [
     "December",
 ];
 
-/// The days of the week by number from 0.
+/// The weekday names, starting with weekday 0.
 const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
-/// The name that stands behind a number, or Go's text for one without a name.
+/// Returns the name at `index`, or Go's placeholder for an out-of-range `number`.
 fn name_of(names: &[&str], index: i64, kind: &str, number: i64) -> String {
     let name = usize::try_from(index).ok().and_then(|index| names.get(index));
     name.map_or_else(|| format!("%!{kind}({number})"), ToString::to_string)
@@ -43,24 +43,24 @@ pub(super) fn weekday_name(weekday: i64) -> String {
 }
 
 impl Time {
-    /// Go's zero time, which stands for none.
+    /// Go's zero time, which means "not set".
     pub(super) fn zero() -> Self {
         let start = jiff::civil::date(1, 1, 1).to_zoned_datetime(TimeZone::UTC);
         Self(start.unwrap_or_else(|_| Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC)))
     }
 
-    /// A time in UTC; the nearest that there is if the year has more than four digits.
+    /// Creates a time in UTC, clamped to years of at most four digits.
     pub(super) fn from_milliseconds(milliseconds: i64) -> Self {
         let nearest = if milliseconds < 0 { Timestamp::MIN } else { Timestamp::MAX };
         let time = Timestamp::from_millisecond(milliseconds).unwrap_or(nearest);
         Self(time.to_zoned_datetime(TimeZone::UTC))
     }
 
-    /// The same time in another zone, if its name is known.
+    /// Converts the time to another zone. Fails if the zone is unknown.
     pub(super) fn in_zone(&self, name: &str) -> Result<Self, String> {
         let zone = match name {
             "" | "UTC" | "Local" => TimeZone::UTC,
-            // The database is part of the program, so that all nodes write the same.
+            // The database is bundled with the binary, so that all nodes produce the same output.
             name => TimeZoneDatabase::bundled().get(name).map_err(|_| format!("unknown time zone {name}"))?,
         };
         Ok(Self(self.0.with_time_zone(zone)))
@@ -74,13 +74,13 @@ impl Time {
         self.0.timestamp().as_nanosecond()
     }
 
-    /// This time and a duration; the nearest time that there is.
+    /// Adds a duration, saturating at the supported range.
     pub(super) fn add(&self, nanoseconds: i64) -> Self {
         let sum = self.0.saturating_add(SignedDuration::from_nanos(nanoseconds));
         Self(sum)
     }
 
-    /// Year, month, day, hour, minute, second, nanosecond, day of the week and of the year.
+    /// Returns a component of the time by the name of its Go method, such as `Year` or `Weekday`.
     pub(super) fn part(&self, name: &str) -> Option<i64> {
         let time = &self.0;
         Some(match name {
@@ -97,21 +97,21 @@ impl Time {
         })
     }
 
-    /// Hours and minutes of the zone east of UTC, in seconds, and its short name.
+    /// The zone's offset east of UTC in seconds, and its abbreviation.
     fn zone(&self) -> (i32, String) {
         let info = self.0.time_zone().to_offset_info(self.0.timestamp());
         let (seconds, name) = (info.offset().seconds(), info.abbreviation().to_string());
-        // An offset without a place has no name.
+        // A fixed offset has no abbreviation.
         let is_unnamed = seconds != 0 && self.0.time_zone().iana_name().is_none();
         (seconds, if is_unnamed { layout::format_offset(seconds, "-0700") } else { name })
     }
 
-    /// The time in a layout that shows how Go's reference time would look in it.
+    /// Formats the time with a Go layout.
     pub(super) fn format(&self, layout: &str) -> String {
         layout::format(self, layout)
     }
 
-    /// Reads a time in UTC.
+    /// Parses a time with a Go layout. The zone defaults to UTC.
     pub(super) fn parse(layout: &str, text: &str) -> Result<Self, String> {
         layout::parse(layout, text)
     }
@@ -123,7 +123,7 @@ impl std::fmt::Display for Time {
     }
 }
 
-/// A duration as Go writes it: `1h30m0s`, `1.5s`, `20ms`.
+/// Formats a duration as Go does: `1h30m0s`, `1.5s`, `20ms`.
 pub(super) fn format_duration(nanoseconds: i64) -> String {
     let sign = if nanoseconds < 0 { "-" } else { "" };
     let magnitude = nanoseconds.unsigned_abs();

@@ -1,4 +1,5 @@
-//! What templates compute with, with the types that Go gives to it: errors name them, and comparisons depend on them.
+//! The dynamic values of templates. They carry their Go types, because errors name the types and comparisons
+//! depend on them.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -6,12 +7,12 @@ use std::rc::Rc;
 use super::limits::VALUE_DEPTH_MAX;
 use super::time::Time;
 
-/// A value while a template is expanded. Clones are cheap.
+/// A value during template expansion. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub(super) enum Value {
-    /// Nothing at all, such as the field of a missing entry. It prints as `<no value>`.
+    /// No value, such as a field of a missing entry. It prints as `<no value>`.
     Missing,
-    /// An entry or argument that is nil.
+    /// A nil entry or argument.
     Nil,
     Bool(bool),
     Integer(IntegerKind, i64),
@@ -52,17 +53,17 @@ pub(super) struct List {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ListKind {
-    /// A plain list of texts.
+    /// A plain list of strings.
     Texts,
-    /// Names or values of labels: texts that can be joined.
+    /// Label names or values: a list of strings with a `Join` method.
     Strings,
-    /// Anything.
+    /// A list of arbitrary values.
     Values,
     /// A notification's alerts.
     Alerts,
-    /// Some of them.
+    /// A filtered list of alerts.
     SomeAlerts,
-    /// Labels in order.
+    /// Sorted label pairs.
     Pairs,
     /// The result of a query.
     Samples,
@@ -81,7 +82,7 @@ pub(super) enum MapKind {
     Texts,
     /// Labels in notifications.
     Labels,
-    /// Anything by name.
+    /// A map of arbitrary values.
     Values,
 }
 
@@ -100,7 +101,7 @@ pub(super) enum StructKind {
     Sample,
 }
 
-/// The kinds that can be compared with each other.
+/// The basic kinds of values. Values of the same kind can be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Basic {
     Bool,
@@ -115,7 +116,7 @@ impl Value {
         Self::Integer(IntegerKind::Int, value)
     }
 
-    /// The length of something.
+    /// Converts a length or index to an `int` value.
     pub(super) fn count(value: usize) -> Self {
         Self::int(i64::try_from(value).unwrap_or(i64::MAX))
     }
@@ -128,29 +129,29 @@ impl Value {
         Self::Struct(Rc::new(Struct { kind, fields }))
     }
 
-    /// A list, unless it is nested too deeply.
+    /// Creates a list. Fails if it is nested too deeply.
     pub(super) fn list(kind: ListKind, items: Vec<Value>) -> Result<Self, String> {
         let depth = depth_around(items.iter())?;
         Ok(Self::List(Rc::new(List { kind, items, depth })))
     }
 
-    /// A list of texts, which nests nothing.
+    /// Creates a list of strings.
     pub(super) fn texts(kind: ListKind, texts: impl IntoIterator<Item = impl Into<Rc<str>>>) -> Self {
         Self::flat_list(kind, texts.into_iter().map(Self::text).collect())
     }
 
-    /// A list whose items hold only data of the caller.
+    /// Creates a list without a depth check, for items that come from the caller's data.
     pub(super) fn flat_list(kind: ListKind, items: Vec<Value>) -> Self {
         Self::List(Rc::new(List { kind, items, depth: 1 }))
     }
 
-    /// A map, unless it is nested too deeply.
+    /// Creates a map. Fails if it is nested too deeply.
     pub(super) fn map(kind: MapKind, entries: BTreeMap<Rc<str>, Value>) -> Result<Self, String> {
         let depth = depth_around(entries.values())?;
         Ok(Self::Map(Rc::new(Map { kind, entries, depth })))
     }
 
-    /// Labels or annotations.
+    /// Creates a map of labels or annotations.
     pub(super) fn labels<'a>(kind: MapKind, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let entries = pairs.into_iter().map(|(name, value)| (name.into(), Self::text(value))).collect();
         Self::Map(Rc::new(Map { kind, entries, depth: 1 }))
@@ -164,7 +165,7 @@ impl Value {
         }
     }
 
-    /// Whether `if` takes the value for true: it is not the zero of its type.
+    /// Whether `if` treats the value as true, which means that it is not the zero value of its type.
     pub(super) fn truth(&self) -> bool {
         match self {
             Self::Missing | Self::Nil => false,
@@ -239,7 +240,7 @@ impl Value {
 }
 
 impl Map {
-    /// An entry, or the zero of the map's values.
+    /// Returns an entry, or the zero value of the map's element type.
     pub(super) fn get(&self, name: &str) -> Value {
         let zero = || if self.kind == MapKind::Values { Value::Nil } else { Value::text("") };
         self.entries.get(name).cloned().unwrap_or_else(zero)
@@ -252,7 +253,8 @@ impl Struct {
     }
 }
 
-/// The depth of what holds `values`. A limit keeps printing and dropping within the stack.
+/// Computes the depth of a container of `values`. The limit prevents stack overflows when printing or
+/// dropping it.
 fn depth_around<'a>(values: impl Iterator<Item = &'a Value>) -> Result<usize, String> {
     let depth = 1 + values.map(Value::depth).max().unwrap_or(0);
     if depth > VALUE_DEPTH_MAX {

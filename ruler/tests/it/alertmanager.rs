@@ -1,4 +1,4 @@
-//! Alertmanager's recorded cases.
+//! Conformance tests against cases recorded from Alertmanager, and their shared helpers.
 
 use saturn_test_support::conformance;
 use serde_json::Value;
@@ -15,12 +15,12 @@ fn recorded(name: &str) -> Value {
     conformance::json(&format!("alerting/{name}"))
 }
 
-/// The list `cases` of a file.
+/// Returns the `cases` list of a recorded file.
 fn cases(name: &str) -> Vec<Value> {
     recorded(name)["cases"].as_array().expect("a list of cases").clone()
 }
 
-/// Fails with all differences, one a line, or if there were fewer checks than expected.
+/// Fails with all differences, one per line, or if fewer checks ran than expected.
 #[track_caller]
 fn finish(failures: &[String], checks: usize, expected: usize) {
     assert!(failures.is_empty(), "{}", failures.join("\n"));

@@ -1,11 +1,11 @@
-//! Drives a group as a server does, on a store in memory.
+//! Test helper that evaluates a rule group against an in-memory store, as a server would.
 
 use saturn_model::{Labels, TimestampMs};
 use saturn_promql::promqltest::Store;
 use saturn_promql::{EvalParams, VectorSample, evaluate, parse};
 use saturn_ruler::rules::{Answer, Changes, Evaluation, Group, GroupState, Step, Surroundings};
 
-/// Evaluates a group at a slot: queries read the store, samples are written to it and returned.
+/// Evaluates a group once. Queries read from the store, and samples are written to it and also returned.
 pub(crate) fn evaluate_slot(
     group: &Group,
     state: &GroupState,

@@ -1,4 +1,5 @@
-//! The crate's tests from outside: Prometheus's and Alertmanager's own cases, recorded runs, and properties.
+//! Integration tests of the ruler: upstream cases from Prometheus and Alertmanager, recorded runs, and
+//! property tests.
 
 mod alertmanager;
 mod driver;

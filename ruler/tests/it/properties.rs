@@ -1,4 +1,4 @@
-//! Properties of an alert's life, whatever the queries answer.
+//! Property tests of the alert lifecycle with arbitrary query results.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ groups:
   - {record: r, expr: a}
 ";
 
-/// What all queries of a slot answer.
+/// The result that every query returns during one evaluation.
 #[derive(Clone, Debug)]
 enum Slot {
     Series(Vec<(char, f64)>),
@@ -53,7 +53,7 @@ fn answer(slot: &Slot, time: TimestampMs) -> Answer {
     }
 }
 
-/// A slot of a group: its new state, the changes, and what was written.
+/// Evaluates a group once, and returns the new state, the changes and the written samples.
 fn evaluate(
     group: &Group,
     state: &GroupState,
@@ -82,7 +82,7 @@ fn group() -> Group {
     parse_rule_file(RULES).expect("valid").groups.remove(0)
 }
 
-/// The state without what is only renewed by the next evaluation.
+/// Returns the state without the fields that are not persisted but recomputed by the next evaluation.
 fn lasting(state: &GroupState) -> GroupState {
     let mut state = state.clone();
     for alert in state.rules.iter_mut().flat_map(|rule| rule.alerts.values_mut()) {
@@ -106,7 +106,7 @@ fn read_back(group: &Group, rows: &BTreeMap<String, String>) -> GroupState {
 }
 
 proptest! {
-    /// An error or an incomplete answer changes no alert and writes nothing, not even stale markers.
+    /// A failed or incomplete query changes no alert and writes nothing, not even stale markers.
     #[test]
     fn only_complete_answers_change_alerts(slots in slots()) {
         let group = group();
@@ -126,7 +126,7 @@ proptest! {
         }
     }
 
-    /// Whoever reads the state back, or only has the committed rows, goes on in the same way.
+    /// A state that is restored from its serialized form or from the committed entries evaluates identically.
     #[test]
     fn a_new_owner_goes_on_in_the_same_way(slots in slots()) {
         let group = group();
@@ -150,7 +150,7 @@ proptest! {
         }
     }
 
-    /// An alert only fires after its condition held at every complete slot for as long as the rule wants.
+    /// An alert fires only after its condition has held at every complete evaluation for the `for` duration.
     #[test]
     fn alerts_fire_in_time(slots in slots()) {
         let group = group();
@@ -173,7 +173,7 @@ proptest! {
     }
 }
 
-/// Rules that a reload keeps keep their alerts, the series of the others end.
+/// After a reload, the remaining rules keep their alerts, and the series of removed rules get stale markers.
 #[test]
 fn a_reload_hands_the_state_over() {
     let old = group();

@@ -1,4 +1,5 @@
-//! One run of a real Prometheus, repeated slot by slot: the API's answers, the series, and what the Alertmanager was sent.
+//! Replays a recorded run of Prometheus, and compares the API responses, the written series and the alerts
+//! sent to Alertmanager.
 //!
 //! Two series cross a threshold at 2.7 s and fall back at 14.7 s, where one of them ends.
 
@@ -37,11 +38,11 @@ groups:
   rules:
   - {record: nothing, expr: absent_metric}
 ";
-/// The slot at which the threshold is crossed, 2.7 s into the run.
+/// The evaluation time at which the threshold is crossed, 2.7 s into the run.
 const CROSSED_MS: i64 = 1_797_514_148_568;
 const CROSSED_AT: f64 = 2.7;
 
-/// What was there after a slot.
+/// The state and output after one evaluation.
 struct Moment {
     seconds: f64,
     states: Vec<GroupState>,
@@ -61,7 +62,7 @@ fn load(store: &mut Store, slot: i64, a: f64, b: f64) {
     }
 }
 
-/// Repeats the run. Both groups are evaluated at the same slots here.
+/// Replays the run. Here, both groups are evaluated at the same times.
 fn run() -> Vec<Moment> {
     let (groups, mut store) = (groups(), Store::default());
     let external_labels = Labels::from_pairs([("region", "eu")]).expect("valid");
@@ -89,7 +90,7 @@ fn run() -> Vec<Moment> {
     moments
 }
 
-/// The last moment that is not later than a time of the recording.
+/// The last snapshot at or before a time of the recording.
 fn at(moments: &[Moment], seconds: f64) -> &Moment {
     moments.iter().rfind(|moment| moment.seconds <= seconds).expect("the run begins before the recording")
 }
@@ -105,7 +106,7 @@ fn views<'a>(groups: &'a [Group], moment: &'a Moment) -> Vec<GroupView<'a>> {
     groups.iter().zip(&moment.states).map(view).collect()
 }
 
-/// Sorts lists of alerts, cuts times to milliseconds, and removes what depends on the machine.
+/// Sorts lists of alerts, truncates timestamps to milliseconds, and removes machine-dependent values.
 fn comparable(mut value: Value) -> Value {
     match &mut value {
         Value::Object(fields) => {
@@ -118,7 +119,7 @@ fn comparable(mut value: Value) -> Value {
                     let time = text.parse::<Timestamp>().expect("a time");
                     *field = json!(time.as_millisecond());
                 }
-                // Series are named in any order.
+                // The order of the series in the message is arbitrary.
                 if let ("lastError", Some(text)) = (name.as_str(), field.as_str()) {
                     *field = json!(text.split('[').next());
                 }
@@ -201,7 +202,7 @@ fn conformance_the_alertmanager_is_sent_the_same() {
         let alerts = request["body"].as_array().expect("a list").iter().cloned();
         expected.entry(format!("{seconds:04.1}")).or_default().extend(alerts);
     }
-    // The recording ends amid the requests of its last slot.
+    // The recording ends partway through the requests of its last evaluation.
     expected.pop_last();
     let sent = run().into_iter().filter(|moment| moment.posted != json!([]));
     let sent: BTreeMap<String, Value> =

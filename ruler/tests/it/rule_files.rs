@@ -1,4 +1,4 @@
-//! Prometheus's cases of rule files: those that load, and the errors of the others.
+//! Tests of rule file parsing, including Prometheus's valid and invalid cases.
 
 use saturn_model::TimestampMs;
 use saturn_promql::promqltest::{Store, parse_metric, parse_series_values};
@@ -8,17 +8,18 @@ use serde_json::Value;
 
 use crate::driver::evaluate_slot;
 
-/// The text of a case's field; empty if it has none.
+/// Returns a string field of a case, or an empty string if it is absent.
 fn text<'a>(case: &'a Value, field: &str) -> &'a str {
     case[field].as_str().unwrap_or_default()
 }
 
-/// Whether a mistake is the expected one. Errors that quote Prometheus's YAML library are compared by their lines.
+/// Whether an error is the expected one. Errors from Prometheus's YAML library are compared only by line
+/// number.
 fn is_expected(mistake: &Mistake, expected: &str) -> bool {
     if !expected.starts_with("yaml: ") {
         return mistake.to_string() == expected;
     }
-    // A syntax error has its line at the begin of the text, where libraries differ.
+    // A syntax error starts with its line number, on which YAML libraries disagree.
     let is_syntax = expected.starts_with("yaml: line ");
     is_syntax || expected.contains(&format!("  line {}: ", mistake.at.line))
 }
@@ -63,7 +64,7 @@ fn conformance_prometheus_evaluation_errors() {
     conformance::assert_compared(cases["cases"].as_array().map_or(0, Vec::len), 8);
 }
 
-/// All mistakes of a file are found at once, each with its place.
+/// All errors of a file are reported at once, each with its position.
 #[test]
 fn every_mistake_has_a_place() {
     let places = |text: &str| -> Vec<String> {
@@ -90,7 +91,7 @@ fn every_mistake_has_a_place() {
     );
 }
 
-/// Anchors and merge keys save typing in many rule files.
+/// Many rule files use anchors and merge keys.
 #[test]
 fn aliases_and_merge_keys() {
     let text = "groups:\n- name: g\n  rules:\n  - &a {alert: A, expr: up, labels: &l {team: x}}\n  - <<: *a\n    alert: B\n  \
@@ -102,7 +103,7 @@ fn aliases_and_merge_keys() {
     assert_eq!(group.rules[2].labels.len(), 2);
 }
 
-/// Nine levels of ten aliases each would be a thousand million nodes.
+/// Nine levels of ten aliases each would expand to a billion nodes.
 #[test]
 fn aliases_cannot_fill_the_memory() {
     let mut text = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
@@ -114,7 +115,7 @@ fn aliases_cannot_fill_the_memory() {
     assert!(mistakes.iter().any(|mistake| mistake.text.contains("64 MiB")), "{mistakes:?}");
 }
 
-/// A group is written in the usual form. What Cortex wrote reads as the same.
+/// A group in canonical YAML form. The same group recorded from Cortex must serialize to it.
 const GROUP_YAML: &str = "name: g1
 interval: 30s
 limit: 10
@@ -144,7 +145,7 @@ fn conformance_a_group_of_cortex_is_written_as_the_same_yaml() {
     assert_eq!(parse_group(answer).expect("a group").to_yaml(), GROUP_YAML);
 }
 
-/// What is written reads back as the same group, whatever its texts hold.
+/// A serialized group parses back to the same group, whatever its strings contain.
 #[test]
 fn written_groups_read_back() {
     let text = "name: 'true'\nquery_offset: 10s\nlimit: 5\nlabels: {a: '1', b: '', c: \"x\\ny: z # \\\"'\"}\nrules:\n- alert: '- x'\n  \

@@ -1,11 +1,11 @@
-//! Rule tests that pass or fail in Prometheus's own runner.
+//! Tests of the rule test runner, including cases that pass or fail in promtool.
 
 use std::path::Path;
 
 use saturn_ruler::rules::{Explain, Group, TestReport, parse_rule_file, parse_test_file};
 use saturn_test_support::conformance;
 
-/// Runs a file of rule tests with the rule files beside it.
+/// Runs a test file with the rule files in its directory.
 fn run(path: &Path, explain: Explain) -> Vec<TestReport> {
     let read =
         |path: &Path| std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
@@ -53,7 +53,7 @@ groups:
     labels: {severity: page}
 ";
 
-/// Runs one test of [`RULES`] and gives its failures as lines.
+/// Runs one test against [`RULES`] and returns its failures as lines.
 fn explained(values: &str, check: &str) -> Vec<String> {
     let test = format!(
         "tests:\n- input_series: [{{series: 'load{{a=\"b\"}}', values: '{values}'}}]\n  alert_rule_test: [{check}]\n"

@@ -1,4 +1,4 @@
-//! Templates give what Prometheus and Alertmanager gave for them.
+//! Compares template output with results recorded from Prometheus and Alertmanager.
 
 mod hostile;
 
@@ -16,7 +16,8 @@ fn read<T: DeserializeOwned>(folder: &Path, file: &str) -> T {
     serde_json::from_str(&text).expect("the file has the form that its README says")
 }
 
-/// Compares each case's result with the text or error that was recorded, and fails with all that differ. Returns how many.
+/// Compares each case's result with the recorded output or error, and fails with all differences. Returns the
+/// number of cases.
 fn compare<'a>(results: impl Iterator<Item = (&'a Case, Result<String, String>)>) -> usize {
     let (mut passed, mut failures) = (0, Vec::new());
     for (case, result) in results {
@@ -41,14 +42,14 @@ struct Case {
     template: String,
     output: Option<String>,
     error: Option<String>,
-    // Of rules.
+    // Fields of rule template cases.
     value: Option<String>,
     labels: Option<BTreeMap<String, String>>,
     external_labels: Option<BTreeMap<String, String>>,
     external_url: Option<String>,
     time_ms: Option<i64>,
     queries: Option<BTreeMap<String, Vec<Found>>>,
-    // Of notifications.
+    // Fields of notification template cases.
     data: Option<String>,
     #[serde(default)]
     html: bool,
@@ -168,7 +169,7 @@ impl Dataset {
     }
 }
 
-/// When the cases were recorded: after all their alerts.
+/// The time of the recording, which is later than all its alerts.
 const NOW: TimestampMs = TimestampMs(1_790_000_000_000);
 
 fn expand_notification(case: &Case, datasets: &BTreeMap<String, Dataset>) -> Result<String, String> {
@@ -190,7 +191,7 @@ fn conformance_notifications() {
     conformance::assert_compared(compared, 166);
 }
 
-/// Our own cases go further into formats, errors and HTML.
+/// Saturn's own cases, which cover formatting, errors and HTML in more depth.
 #[test]
 fn own_cases() {
     compare_notifications(Path::new("testdata"), "templates.json");

@@ -1,4 +1,4 @@
-//! Alerts and silences that clients send.
+//! Write handlers of the Alertmanager API: post alerts, and create or expire silences.
 
 use jiff::Timestamp;
 use saturn_model::{MatchOp, TimestampMs};
@@ -9,16 +9,16 @@ use super::super::notifier::{Notifier, PostedAlert, SilenceError, WantedSilence}
 use super::query::check_id;
 use super::{Reply, Written};
 
-/// Most alerts in one request.
+/// Maximum number of alerts in one request.
 const ALERTS_MAX: usize = 10_000;
 
-/// A body that is not what the API describes.
+/// Error response for a body that cannot be parsed.
 fn unreadable(what: &str, reason: &str) -> Reply {
     let message = format!("parsing {what} body from \"\" failed, because {reason}");
     Reply { status: 400, body: Some(json!({"code": 400, "message": message})) }
 }
 
-/// How Go names the kind of a JSON value.
+/// Go's name for the type of a JSON value.
 fn kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
@@ -30,11 +30,11 @@ fn kind(value: &Value) -> &'static str {
     }
 }
 
-/// The fields of one object of a body.
+/// Typed access to the fields of one JSON object in a request body.
 struct Fields<'a> {
     /// The name of the body in errors.
     what: &'static str,
-    /// What stands before the names of fields in errors, such as `matchers.0.`.
+    /// Prefix for field names in errors, such as `matchers.0.`.
     prefix: String,
     fields: &'a Map<String, Value>,
 }
@@ -69,7 +69,7 @@ impl<'a> Fields<'a> {
         value.as_bool().map(Some).ok_or_else(|| self.wrong(name, value, "bool"))
     }
 
-    /// A time; Go's zero time is none.
+    /// Reads a timestamp. Go's zero time counts as absent.
     fn time(&self, name: &str) -> Result<Option<TimestampMs>, Reply> {
         let Some(text) = self.text(name)?.filter(|text| !text.is_empty()) else {
             return Ok(None);
@@ -92,7 +92,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// `POST /api/v2/alerts`. Alerts that are valid are taken, whatever the others are.
+/// `POST /api/v2/alerts`. Valid alerts are accepted even if others in the request are invalid.
 pub fn post_alerts(notifier: &Notifier, body: &Value, now: TimestampMs) -> Written {
     let items = match body {
         Value::Array(items) if items.len() <= ALERTS_MAX => items,
@@ -157,7 +157,7 @@ fn check_alert(alert: &PostedAlert) -> Result<(), String> {
     Ok(())
 }
 
-/// `POST /api/v2/silences`. `new_id`, a UUID, is taken if the silence needs one.
+/// `POST /api/v2/silences`. `new_id`, a UUID, is used if a new silence is created.
 pub fn post_silence(notifier: &Notifier, body: &Value, now: TimestampMs, new_id: &str) -> Written {
     let wanted = match read_silence(body) {
         Ok(wanted) => wanted,
@@ -179,7 +179,7 @@ fn read_silence(body: &Value) -> Result<WantedSilence, Reply> {
         return Err(unreadable("silence", &reason));
     };
     let fields = Fields { what: "silence", prefix: String::new(), fields };
-    // The first field that is missing is named, in the order of their names.
+    // The error names the first missing field in alphabetical order.
     for name in ["comment", "createdBy", "endsAt", "matchers"] {
         fields.required(name)?;
     }
@@ -223,7 +223,7 @@ fn read_matcher(place: usize, item: &Value) -> Result<(String, MatchOp, String),
     Ok((text("name")?, op, text("value")?))
 }
 
-/// `DELETE /api/v2/silence/{id}`: the silence ends now.
+/// `DELETE /api/v2/silence/{id}`: expires the silence immediately.
 pub fn delete_silence(notifier: &Notifier, id: &str, now: TimestampMs) -> Written {
     if let Err(reply) = check_id(id) {
         return reply.into();

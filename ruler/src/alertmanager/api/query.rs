@@ -1,4 +1,4 @@
-//! Questions about alerts, groups and silences.
+//! Read handlers of the Alertmanager API: list alerts, groups and silences.
 
 use std::cmp::Reverse;
 
@@ -14,10 +14,10 @@ use super::super::silences::SilenceState;
 use super::super::state::{Alert, Group, Record};
 use super::{Reply, Suppression, alert_json, silence_json};
 
-/// The parameters of a request, decoded, in their order.
+/// The decoded query parameters of a request, in order.
 type Parameters = [(String, String)];
 
-/// Which alerts somebody wants to see.
+/// Alert filter built from the query parameters.
 struct Filter {
     matchers: Vec<Matcher>,
     receiver: Option<Regex>,
@@ -74,7 +74,8 @@ impl Filter {
     }
 }
 
-/// Whether labels pass a filter. `a!=""` passes all that have the label, even an expression that says otherwise.
+/// Whether `labels` pass a filter matcher. `a!=""` passes every label set that has the label, even if the
+/// matcher itself does not match.
 fn has(matcher: &Matcher, labels: &LabelSet) -> bool {
     let is_negative = matches!(matcher.op(), MatchOp::NotEqual | MatchOp::NotRegex);
     let exists = labels.contains_key(matcher.name());
@@ -155,7 +156,7 @@ pub fn get_groups(notifier: &Notifier, parameters: &Parameters, now: TimestampMs
     Reply::ok(groups.into_iter().map(|(_, _, json)| json).collect())
 }
 
-/// `GET /api/v2/silences`: the active ones first, in the order in which they end.
+/// `GET /api/v2/silences`. Active silences come first, ordered by end time.
 pub fn get_silences(notifier: &Notifier, parameters: &Parameters, now: TimestampMs) -> Reply {
     let matchers = match matchers(parameters) {
         Ok(matchers) => matchers,

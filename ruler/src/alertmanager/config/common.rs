@@ -1,4 +1,4 @@
-//! What receivers share: secrets, addresses, and how to connect.
+//! Settings shared by all receivers: secrets, URLs, TLS and the HTTP client.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,22 +8,22 @@ use saturn_promql::quote;
 use super::super::yaml::{Decoder, Key, Scalar};
 use crate::yaml::{Node, Value};
 
-/// A text that nobody may read in a log, an error or an answer.
+/// A string that must not appear in logs, errors or API responses.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Keeps a text secret.
+    /// Wraps a string as a secret.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text, for the request that needs it.
+    /// Returns the plain value, for use in a request.
     pub fn reveal(&self) -> &str {
         &self.0
     }
 
-    /// Whether there is none.
+    /// Whether the secret is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -35,22 +35,22 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// A secret that stands in the configuration or in a file of its own.
+/// A secret that is given inline or as a file name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credential {
-    /// The secret itself.
+    /// The inline value.
     pub value: Secret,
-    /// The file that holds it. Saturn refuses such configurations when they are loaded.
+    /// The file that holds the secret. Saturn rejects configurations that set it.
     pub file: String,
 }
 
 impl Credential {
-    /// Whether there is a secret in either place.
+    /// Whether the value or the file is set.
     pub fn is_set(&self) -> bool {
         !self.value.is_empty() || !self.file.is_empty()
     }
 
-    /// Fails if both places are given; `name` is the key of the secret itself.
+    /// Fails if both the value and the file are set. `name` is the key of the inline value.
     pub(super) fn check(&self, name: &str) -> Result<(), String> {
         if self.value.is_empty() || self.file.is_empty() {
             return Ok(());
@@ -58,7 +58,7 @@ impl Credential {
         Err(format!("at most one of {name} & {name}_file must be configured"))
     }
 
-    /// Takes the default if there is nothing here.
+    /// Copies `default` if this credential is not set.
     pub(super) fn or(&mut self, default: &Self) {
         if !self.is_set() {
             self.clone_from(default);
@@ -72,7 +72,7 @@ impl Decoder {
         Secret(self.text(node))
     }
 
-    /// Reads the name of a file, and remembers that there is one.
+    /// Reads a file name and records that the configuration refers to a file.
     pub(super) fn file(&mut self, key: &str, node: &Node) -> String {
         let name = self.text(node);
         if !name.is_empty() {
@@ -92,14 +92,14 @@ impl Decoder {
     pub(super) fn secret_url(&mut self, node: &Node) -> Result<Secret, String> {
         self.secrets.insert(node.id);
         let text = self.text(node);
-        // What the API shows of a configuration can be read again.
+        // Accepts the placeholder, so that the redacted configuration from the API can be parsed again.
         if !node.is_null() && text != "<secret>" {
             check_url(&text)?;
         }
         Ok(Secret(text))
     }
 
-    /// Reads a duration of Go, such as `1m30s` or `1.5h`, as milliseconds.
+    /// Reads a Go duration, such as `1m30s` or `1.5h`, as milliseconds.
     pub(super) fn timeout_ms(&mut self, node: &Node) -> i64 {
         let parsed = match node.scalar() {
             Some(Scalar::Null) => Some(0),
@@ -136,7 +136,7 @@ fn go_duration_ms(text: &str) -> Option<i64> {
     (!text.is_empty()).then_some(total_ms as i64)
 }
 
-/// Checks that a text is an HTTP address. The errors do not show it: it may be secret.
+/// Checks that a string is an HTTP URL. Errors do not include the URL, because it may be secret.
 pub(super) fn check_url(text: &str) -> Result<(), String> {
     let is_scheme = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -161,46 +161,46 @@ pub(super) fn check_url(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// A name and a password.
+/// Credentials for HTTP basic authentication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BasicAuth {
-    /// The user.
+    /// The user name.
     pub username: String,
-    /// Their password.
+    /// The password.
     pub password: Credential,
 }
 
-/// Where to get a token, and with which client.
+/// OAuth 2.0 client credentials and token endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OAuth2 {
-    /// The client's name.
+    /// The client ID.
     pub client_id: String,
-    /// The client's secret.
+    /// The client secret.
     pub client_secret: Credential,
-    /// What the token is for.
+    /// The scopes to request.
     pub scopes: Vec<String>,
-    /// Who gives tokens.
+    /// The URL of the token endpoint.
     pub token_url: String,
-    /// More parameters of the request for a token.
+    /// Additional parameters of the token request.
     pub endpoint_params: BTreeMap<String, String>,
 }
 
-/// How to check the other side, and how to prove who we are.
+/// TLS settings: server verification and client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// Certificates of the authorities, as PEM.
+    /// CA certificates, as PEM.
     pub ca: String,
-    /// Our certificate, as PEM.
+    /// The client certificate, as PEM.
     pub cert: String,
-    /// Our key, as PEM.
+    /// The client key, as PEM.
     pub key: Secret,
-    /// The name that the other side's certificate must have, if not that of the address.
+    /// The name to verify in the server's certificate, if it differs from the host in the URL.
     pub server_name: String,
-    /// Whether any certificate will do.
+    /// Whether to skip verification of the server's certificate.
     pub insecure_skip_verify: bool,
-    /// The oldest version, such as `TLS12`.
+    /// The minimum TLS version, such as `TLS12`.
     pub min_version: String,
-    /// The newest version.
+    /// The maximum TLS version.
     pub max_version: String,
 }
 
@@ -226,28 +226,28 @@ impl Tls {
     }
 }
 
-/// How to make HTTP requests to a receiver.
+/// HTTP client settings of a receiver (`http_config`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpClient {
-    /// Name and password.
+    /// Credentials for basic authentication.
     pub basic_auth: Option<BasicAuth>,
-    /// Type and credentials of the header `Authorization`.
+    /// Type and credentials of the `Authorization` header.
     pub authorization: Option<(String, Credential)>,
-    /// How to get a token.
+    /// OAuth 2.0 settings.
     pub oauth2: Option<OAuth2>,
     /// TLS settings.
     pub tls: Tls,
-    /// The proxy, if not a direct connection.
+    /// The proxy URL; empty for a direct connection.
     pub proxy_url: Secret,
     /// Hosts that are reached without the proxy.
     pub no_proxy: String,
-    /// Whether the process's environment names the proxy.
+    /// Whether the proxy is taken from environment variables.
     pub proxy_from_environment: bool,
     /// Whether redirects are followed.
     pub follow_redirects: bool,
     /// Whether HTTP/2 may be used.
     pub enable_http2: bool,
-    /// More headers, with their values.
+    /// Additional headers and their values.
     pub headers: BTreeMap<String, Vec<Secret>>,
 }
 

@@ -1,59 +1,59 @@
-//! Defaults for all receivers.
+//! The `global` section of an Alertmanager configuration: defaults for all receivers.
 
 use super::super::yaml::{Decoder, Key};
 use super::common::{Credential, HttpClient, Secret, Tls};
 use crate::yaml::Node;
 
-/// The section `global`: defaults for all receivers.
+/// The `global` section: defaults for all receivers.
 #[derive(Clone, Debug)]
 pub struct Global {
-    /// When an alert without an end resolves if it is not posted again.
+    /// Time after which an alert without an end time resolves, unless it is posted again.
     pub resolve_timeout_ms: i64,
-    /// How to make HTTP requests.
+    /// Default HTTP client settings.
     pub http: HttpClient,
-    /// The sender of mails.
+    /// The sender address of emails.
     pub smtp_from: String,
-    /// The name that we give to the mail server.
+    /// The host name sent in the SMTP greeting.
     pub smtp_hello: String,
-    /// The mail server, as `host:port`.
+    /// The SMTP server, as `host:port`.
     pub smtp_smarthost: String,
-    /// Who sends, for the mail server.
+    /// The SMTP user name.
     pub smtp_auth_username: String,
-    /// The password for it.
+    /// The SMTP password.
     pub smtp_auth_password: Credential,
     /// The secret for CRAM-MD5.
     pub smtp_auth_secret: Credential,
-    /// Who is meant, if not the user.
+    /// The authorization identity, if it differs from the user name.
     pub smtp_auth_identity: String,
-    /// Whether mails may only leave encrypted.
+    /// Whether TLS is required to send emails.
     pub smtp_require_tls: bool,
-    /// Whether the connection begins with TLS; none: port 465 does.
+    /// Whether to use implicit TLS. If `None`, only port 465 uses it.
     pub smtp_force_implicit_tls: Option<bool>,
-    /// TLS settings for the mail server.
+    /// TLS settings for the SMTP server.
     pub smtp_tls: Tls,
-    /// Slack's webhook.
+    /// The Slack webhook URL.
     pub slack_api_url: Credential,
     /// The token of a Slack app.
     pub slack_app_token: Credential,
-    /// Where a Slack app posts.
+    /// The URL that a Slack app posts to.
     pub slack_app_url: String,
-    /// PagerDuty's events API.
+    /// The URL of the PagerDuty Events API.
     pub pagerduty_url: String,
-    /// Opsgenie's API.
+    /// The URL of the Opsgenie API.
     pub opsgenie_api_url: String,
-    /// The key for it.
+    /// The Opsgenie API key.
     pub opsgenie_api_key: Credential,
-    /// Telegram's API.
+    /// The URL of the Telegram API.
     pub telegram_api_url: String,
-    /// The token of the bot.
+    /// The Telegram bot token.
     pub telegram_bot_token: Credential,
-    /// Credentials of receivers that Saturn does not deliver to, by key: only whether they are there matters.
+    /// Credentials of unsupported receivers, by key. Only their presence matters.
     pub(super) others: Vec<(&'static str, Credential)>,
-    /// Whether the keys that are no credentials but serve the same purpose are there.
+    /// The keys that are set and that unsupported receivers inherit, other than credentials.
     other_texts: Vec<String>,
 }
 
-/// Keys of credentials for receivers that Saturn does not deliver to.
+/// Keys of the credentials of unsupported receivers.
 const OTHER_CREDENTIALS: [&str; 5] = [
     "wechat_api_secret",
     "victorops_api_key",
@@ -176,7 +176,7 @@ impl Global {
         self.others.iter().try_for_each(|(name, credential)| credential.check(name))
     }
 
-    /// Whether there is a credential for a receiver that Saturn does not deliver to.
+    /// Whether the default `name` of an unsupported receiver is set.
     pub(super) fn has_other(&self, name: &str) -> bool {
         let is_set = |(other, credential): &(&str, Credential)| *other == name && credential.is_set();
         self.other_texts.iter().any(|other| other == name) || self.others.iter().any(is_set)

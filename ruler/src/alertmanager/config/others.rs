@@ -1,5 +1,5 @@
-//! Receivers that Saturn does not deliver to. Their fields are read and checked, so that a file that Alertmanager accepts
-//! is refused for one reason only: the kind of its receivers.
+//! Schemas of the receiver types that Saturn does not support. Their fields are still validated, so that a
+//! file that Alertmanager accepts is rejected for one reason only: the type of its receivers.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::common::HttpClient;
 use super::global::Global;
 use crate::yaml::Node;
 
-/// What the value of a field must be.
+/// The expected type of a field.
 #[derive(Clone, Copy, Debug)]
 enum Value {
     Text,
@@ -19,20 +19,20 @@ enum Value {
     SecretUrl,
     Bool,
     Number,
-    /// A duration of Go.
+    /// A Go duration.
     Timeout,
-    /// A duration of Prometheus.
+    /// A Prometheus duration.
     Duration,
     Any,
 }
 
-/// A credential: its key here, that in `global`, and the error if neither is set.
+/// An inheritable credential: its key in the receiver, its key in `global`, and the error if neither is set.
 type Inherited = (&'static str, &'static str, &'static str);
 
-/// A kind of receiver.
+/// The schema of one receiver type.
 #[derive(Debug)]
 pub(super) struct Schema {
-    /// The word before `_configs`.
+    /// The receiver type: the part of the key before `_configs`.
     kind: &'static str,
     fields: &'static [(Value, &'static str)],
     /// Keys of which one must be set, with the error.
@@ -40,10 +40,10 @@ pub(super) struct Schema {
     inherited: &'static [Inherited],
 }
 
-/// A receiver of such a kind.
+/// An integration of an unsupported type.
 #[derive(Clone, Debug)]
 pub struct Other {
-    /// The word before `_configs`.
+    /// The receiver type: the part of the key before `_configs`.
     pub kind: &'static str,
     /// Credentials that must come from `global`.
     missing: Vec<Inherited>,
@@ -178,7 +178,7 @@ static SCHEMAS: [Schema; 9] = [
     },
 ];
 
-/// The kind that the key of a receiver stands for.
+/// Looks up the schema for a receiver key such as `wechat_configs`.
 pub(super) fn find(key: &str) -> Option<&'static Schema> {
     let kind = key.strip_suffix("_configs")?;
     SCHEMAS.iter().find(|schema| schema.kind == kind)

@@ -1,6 +1,6 @@
-//! Receivers, and the ways to reach them.
+//! Configuration of receivers and their integrations.
 //!
-//! Texts of a channel are templates unless their field says otherwise.
+//! The string fields of a channel are templates unless their documentation says otherwise.
 
 use super::super::yaml::{Decoder, Key};
 use super::common::{Credential, HttpClient};
@@ -20,34 +20,34 @@ pub use incidents::{Opsgenie, PagerDuty, Responder};
 pub use slack::{Slack, SlackAction, SlackConfirm, SlackField};
 pub use webhook::Webhook;
 
-/// Somebody who can be notified, in one or more ways.
+/// A named notification receiver with its integrations.
 #[derive(Clone, Debug, Default)]
 pub struct Receiver {
-    /// The name that routes use.
+    /// The name that routes refer to.
     pub name: String,
-    /// The ways; each gets every notification.
+    /// The integrations. Each one gets every notification.
     pub integrations: Vec<Integration>,
 }
 
-/// One way to reach a receiver.
+/// One integration of a receiver, such as an entry of `webhook_configs`.
 #[derive(Clone, Debug)]
 pub struct Integration {
-    /// Its place among those of the same kind.
+    /// The index among the receiver's integrations of the same type.
     pub index: usize,
-    /// Whether it is told that alerts are over.
+    /// Whether to notify about resolved alerts.
     pub send_resolved: bool,
-    /// How to make HTTP requests; `None` until [`Integration::inherit`] brings the default.
+    /// HTTP client settings; `None` until [`Integration::inherit`] applies the default.
     http: Option<HttpClient>,
-    /// The kind, with its settings.
+    /// The integration type and its settings.
     pub channel: Channel,
 }
 
-/// The kinds of ways, with their settings.
+/// The type of an integration, with its settings.
 #[derive(Clone, Debug)]
 pub enum Channel {
-    /// Any HTTP server.
+    /// A generic webhook.
     Webhook(Webhook),
-    /// Mail.
+    /// Email.
     Email(Email),
     /// Slack.
     Slack(Slack),
@@ -63,12 +63,12 @@ pub enum Channel {
     Telegram(Telegram),
     /// Discord.
     Discord(Discord),
-    /// One that Saturn does not deliver to.
+    /// A type that Saturn does not support.
     Other(Other),
 }
 
 impl Channel {
-    /// The word before `_configs`.
+    /// The integration type: the part of the key before `_configs`.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Webhook(_) => "webhook",
@@ -85,14 +85,14 @@ impl Channel {
     }
 }
 
-/// What all kinds have.
+/// Settings common to all integration types.
 pub(super) struct Shared {
     pub(super) send_resolved: bool,
     pub(super) http: Option<HttpClient>,
 }
 
 impl Shared {
-    /// Reads a key that its kind does not know.
+    /// Decodes a key that is not specific to the integration type.
     pub(super) fn read(&mut self, decoder: &mut Decoder, key: &str, value: &Node) -> Result<Key, String> {
         match key {
             "send_resolved" => self.send_resolved = decoder.bool(value),
@@ -163,12 +163,12 @@ impl Integration {
         Self { index: 0, send_resolved: true, http: None, channel: Channel::Other(other) }
     }
 
-    /// How to make HTTP requests.
+    /// The HTTP client settings.
     pub fn http(&self) -> HttpClient {
         self.http.clone().unwrap_or_default()
     }
 
-    /// Takes what is missing from the section `global`.
+    /// Fills in unset values from the `global` section.
     pub(super) fn inherit(&mut self, global: &Global) -> Result<(), String> {
         match &mut self.channel {
             Channel::Email(email) => email.inherit(global)?,
@@ -184,14 +184,14 @@ impl Integration {
     }
 }
 
-/// Takes the default if there is no text.
+/// Sets `text` to `default` if it is empty.
 pub(super) fn or_text(text: &mut String, default: &str) {
     if text.is_empty() {
         default.clone_into(text);
     }
 }
 
-/// Checks the address of a webhook, which must be there.
+/// Checks that exactly one of the webhook URL and its file is set.
 fn check_webhook(address: &Credential, name: &str) -> Result<(), String> {
     if !address.is_set() {
         return Err(format!("one of {name} or {name}_file must be configured"));

@@ -1,4 +1,4 @@
-//! Routes and inhibition rules as they are written.
+//! Configuration of routes and inhibition rules.
 
 use std::collections::BTreeSet;
 
@@ -10,32 +10,32 @@ use super::super::matchers::{LabelSet, Matcher, Syntax, parse_matchers};
 use super::super::yaml::{Decoder, Key};
 use crate::yaml::Node;
 
-/// One route as written; what it leaves out comes from its parent.
+/// A route as configured. Unset values are inherited from the parent route.
 #[derive(Clone, Debug, Default)]
 pub struct Route {
-    /// Who is notified.
+    /// The name of the receiver.
     pub receiver: String,
-    /// The labels that make a group.
+    /// The labels to group alerts by.
     pub group_by: Option<Vec<String>>,
-    /// Whether each label set is a group of its own.
+    /// Whether to group by all labels, so that each label set is its own group.
     pub group_by_all: bool,
-    /// What an alert must match.
+    /// The matchers that an alert must satisfy.
     pub matchers: Vec<Matcher>,
-    /// Names of the times in which nothing is sent.
+    /// Names of the time intervals during which the route is muted.
     pub mute_time_intervals: Vec<String>,
-    /// Names of the times outside of which nothing is sent.
+    /// Names of the time intervals outside of which the route is muted.
     pub active_time_intervals: Vec<String>,
-    /// Whether the routes behind this one are asked too.
+    /// Whether matching continues with the following sibling routes.
     pub continues: bool,
-    /// How long a new group waits.
+    /// Delay before the first notification of a new group.
     pub group_wait_ms: Option<i64>,
-    /// How often a group is looked at.
+    /// Interval between flushes of a group.
     pub group_interval_ms: Option<i64>,
-    /// How long nothing new stays unsaid.
+    /// Time after which an unchanged notification is repeated.
     pub repeat_interval_ms: Option<i64>,
-    /// Labels for the templates of receivers.
+    /// Labels that are passed to the receiver's templates.
     pub labels: LabelSet,
-    /// Routes below this one.
+    /// The child routes.
     pub routes: Vec<Route>,
 }
 
@@ -103,7 +103,7 @@ impl Route {
         }
     }
 
-    /// Checks what only the root must have, and what it must not.
+    /// Checks the constraints that apply only to the root route.
     pub(super) fn check_root(&self) -> Result<(), String> {
         let fail = |text: &str| Err(text.to_owned());
         if self.receiver.is_empty() {
@@ -139,16 +139,16 @@ impl Route {
     }
 }
 
-/// Alerts that silence others.
+/// An inhibition rule: firing source alerts suppress notifications for target alerts.
 #[derive(Clone, Debug, Default)]
 pub struct InhibitRule {
-    /// Its name, if it has one.
+    /// The rule's name; may be empty.
     pub name: String,
-    /// What an alert must match to silence others.
+    /// Matchers for the inhibiting alerts.
     pub source_matchers: Vec<Matcher>,
-    /// What an alert must match to be silenced.
+    /// Matchers for the inhibited alerts.
     pub target_matchers: Vec<Matcher>,
-    /// Labels that both must have alike.
+    /// Labels that must be equal in the source and target alerts.
     pub equal: Vec<String>,
 }
 
@@ -209,13 +209,14 @@ fn matchers(decoder: &mut Decoder, node: &Node) -> Result<Vec<Matcher>, String> 
     Ok(matchers)
 }
 
-/// Reads the old `match`.
+/// Decodes the deprecated `match` field.
 fn equal_matchers(decoder: &mut Decoder, node: &Node) -> Result<Vec<Matcher>, String> {
     let pairs = decoder.text_map(node)?;
     pairs.into_iter().map(|(name, value)| Matcher::new(name, MatchOp::Equal, value)).collect()
 }
 
-/// Reads the old `match_re`. Its expressions are anchored a second time, as group keys show.
+/// Decodes the deprecated `match_re` field. Its patterns are anchored a second time, which is visible in
+/// group keys.
 fn regex_matchers(decoder: &mut Decoder, node: &Node) -> Result<Vec<Matcher>, String> {
     let pairs = decoder.text_map(node)?;
     let anchored = |(name, pattern): (String, String)| {
@@ -225,7 +226,7 @@ fn regex_matchers(decoder: &mut Decoder, node: &Node) -> Result<Vec<Matcher>, St
     pairs.into_iter().map(anchored).collect()
 }
 
-/// The old forms allow only the names that metrics may have.
+/// Checks label names in the deprecated fields, which allow only the legacy Prometheus character set.
 fn check_names<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> Result<(), String> {
     let is_name = |name: &str| {
         name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')

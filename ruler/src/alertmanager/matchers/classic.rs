@@ -1,4 +1,4 @@
-//! The old way to write matchers: tolerant of braces and quotes that are missing.
+//! Parser for the classic matcher syntax, which tolerates missing braces and quotes.
 
 use saturn_model::MatchOp;
 
@@ -14,7 +14,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Matcher>, String> {
     split(text).into_iter().map(parse_one).collect()
 }
 
-/// Splits at commas outside of double quotes. Nothing but white space behind the last comma is no matcher.
+/// Splits at commas outside double quotes. Trailing whitespace after the last comma is ignored.
 fn split(text: &str) -> Vec<&str> {
     let (mut parts, mut start) = (Vec::new(), 0);
     let (mut quoted, mut escaped) = (false, false);
@@ -27,7 +27,7 @@ fn split(text: &str) -> Vec<&str> {
             '"' if !escaped => quoted = !quoted,
             _ => {}
         }
-        // A comma leaves the state as it is, as in Alertmanager.
+        // A comma does not change the escape state, as in Alertmanager.
         if c != ',' {
             escaped = c == '\\' && !escaped;
         }
@@ -59,7 +59,7 @@ fn parse_one(text: &str) -> Result<Matcher, String> {
     Matcher::new(name.to_owned(), op, unescape(raw)?)
 }
 
-/// Takes quotes away and resolves `\\`, `\"` and `\n`; any other backslash stands for itself.
+/// Strips the quotes and unescapes `\\`, `\"` and `\n`. Any other backslash is literal.
 fn unescape(raw: &str) -> Result<String, String> {
     let unescaped_quote = || format!("matcher value contains unescaped double quote: {raw}");
     let (inner, mut expects_quote) = match raw.strip_prefix('"') {

@@ -1,10 +1,10 @@
-//! The new way to write matchers: names and values are any UTF-8 text, quoted as in Go where they need it.
+//! Parser for the UTF-8 matcher syntax: names and values are any UTF-8 string, with Go quoting where needed.
 
 use saturn_model::MatchOp;
 
 use super::{Matcher, go_text};
 
-/// Whether a character cannot stand in a name or value without quotes.
+/// Whether a character requires a name or value to be quoted.
 pub(super) fn is_reserved(c: char) -> bool {
     c.is_whitespace() || "{}!=~,\\\"'`".contains(c)
 }
@@ -19,7 +19,7 @@ enum Kind {
     Unquoted,
 }
 
-/// A part of the input. Places are counted in characters, as the errors name them.
+/// A token. Positions are counted in characters, because errors report them that way.
 #[derive(Debug)]
 struct Token {
     kind: Kind,
@@ -58,7 +58,7 @@ impl Lexer {
         found
     }
 
-    /// The next token; none at the end.
+    /// Returns the next token, or `None` at the end of the input.
     fn next(&mut self) -> Result<Option<Token>, String> {
         while self.input.get(self.at).is_some_and(|c| c.is_whitespace()) {
             self.at += 1;
@@ -111,7 +111,7 @@ impl Lexer {
         token
     }
 
-    /// The next token if it is one of those that `wanted` accepts; it stays where it is if not.
+    /// Consumes the next token if `accept` returns true for it. Otherwise fails without consuming it.
     fn expect(&mut self, wanted: impl Fn(&Token) -> bool) -> Result<Token, String> {
         let token = self.peek()?.ok_or("end of input")?;
         if !wanted(&token) {
@@ -170,7 +170,7 @@ fn matcher(lexer: &mut Lexer) -> Result<Matcher, String> {
     Matcher::new(name, op, value).map_err(|error| format!("failed to create matcher: {error}"))
 }
 
-/// Checks that braces pair and that nothing follows.
+/// Checks that the braces are balanced and that no input remains.
 fn end(lexer: &mut Lexer, has_brace: bool) -> Result<(), String> {
     let brace = lexer.expect(|token| token.kind == Kind::CloseBrace);
     match (has_brace, brace) {

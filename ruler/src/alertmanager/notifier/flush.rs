@@ -1,4 +1,5 @@
-//! What a group says to whom when it is looked at.
+//! Flushes alert groups: decides which targets to notify, deduplicates against the notification log, and
+//! applies rate limits.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -16,17 +17,18 @@ use super::super::state::{
 };
 use super::{Inhibitor, Notifier, end_flush, log};
 
-/// Shortest time that a notification has to arrive, however often its group is looked at.
+/// Minimum time allowed for a delivery, however short the group interval is.
 const DELIVERY_MS_MIN: i64 = 10_000;
-/// Longest time for which it is remembered what a target was told.
+/// Maximum lifetime of a notification log entry.
 const NOTIFIED_MS_MAX: i64 = 120 * 3_600_000;
-/// One notification, in the unit of budgets.
+/// The cost of one notification, in thousandths of a token.
 const ONE: i64 = 1_000;
-/// So many times more than people, services get that keep an incident per group: each of their messages is about one.
+/// Rate limit multiplier for webhooks and incident services. They keep one incident per group, so their
+/// notifications cannot be combined.
 const MORE_FOR_SERVICES: i64 = 50;
 
 impl Notifier {
-    /// The integration that a target stands for, if the configuration still has it.
+    /// Looks up the integration of a target, if the configuration still has it.
     pub fn integration(&self, target: &Target) -> Option<&Integration> {
         let receiver = self.config.receiver(&target.receiver)?;
         let is_target = |integration: &&Integration| {
@@ -35,7 +37,8 @@ impl Notifier {
         receiver.integrations.iter().find(is_target)
     }
 
-    /// The names of the times by which a route says nothing now: those that mute it, or, outside of its active times, these.
+    /// The names of the time intervals that mute a route at `now`. Outside all of the route's active
+    /// intervals, these are the active intervals; otherwise they are the matching mute intervals.
     pub(in crate::alertmanager) fn muted_by(&self, route: &RouteNode, now: TimestampMs) -> Vec<String> {
         let contains = |name: &&String| {
             self.config.intervals.iter().any(|named| named.name == **name && named.contains(now))
@@ -48,7 +51,7 @@ impl Notifier {
     }
 }
 
-/// An alert of a group, as the pipeline sees it.
+/// An alert of a group, with its status at the time of the flush.
 struct Member<'a> {
     id: AlertId,
     alert: &'a Alert,
@@ -56,13 +59,13 @@ struct Member<'a> {
     silenced: bool,
 }
 
-/// What a target has to be told of, and what it then knows.
+/// The ids of the firing and resolved alerts in a notification.
 struct Sets {
     firing: BTreeSet<AlertId>,
     resolved: BTreeSet<AlertId>,
 }
 
-/// Looks at groups at one time.
+/// Flushes groups at one point in time.
 pub(super) struct Flush<'a> {
     notifier: &'a Notifier,
     now: TimestampMs,
@@ -100,7 +103,7 @@ impl<'a> Flush<'a> {
         end_flush(draft, group);
     }
 
-    /// The alerts that are not inhibited, in the order in which receivers list them.
+    /// Returns the alerts that are not inhibited, in the order in which notifications list them.
     fn audible<'m>(&mut self, members: &'m [(AlertId, Alert)]) -> Vec<Member<'m>> {
         let mut audible = Vec::new();
         for (id, alert) in members {
@@ -174,7 +177,7 @@ impl<'a> Flush<'a> {
         group.deliveries.insert(self.send(draft, integration, report, time_ms));
     }
 
-    /// Why a target must be told something, if it must.
+    /// Returns the reason to notify a target, or `None` if no notification is needed.
     fn reason(
         &self,
         known: Option<&Notified>,
@@ -198,8 +201,9 @@ impl<'a> Flush<'a> {
         (known.at.0.saturating_add(route.repeat_interval_ms) < self.now.0).then_some(Reason::Repeat)
     }
 
-    /// Puts a report on its way; the notification's id. Beyond a target's budget, people get one message about many groups,
-    /// while services that keep an incident per group get one after the other.
+    /// Queues a notification and returns the id of its delivery. Above a target's rate limit, chat and email
+    /// notifications are combined into one message, while notifications for webhooks and incident services
+    /// are delayed.
     fn send(&self, draft: &mut Draft<'_>, integration: &Integration, report: Report, time_ms: i64) -> String {
         let target = report.notified.target.clone();
         let settings = &self.notifier.settings;
@@ -242,12 +246,13 @@ impl<'a> Flush<'a> {
     }
 }
 
-/// Whether notifications are read by people, who prefer one message about many groups to many messages.
+/// Whether notifications of several groups may be combined into one message. That holds for chat and email,
+/// where one message is easier to read than many.
 fn joins(channel: &Channel) -> bool {
     !matches!(channel, Channel::Webhook(_) | Channel::PagerDuty(_) | Channel::Opsgenie(_))
 }
 
-/// Whether somebody takes care of the group, or of all that fires in it.
+/// Whether the group, or every firing alert in it, is acknowledged.
 fn is_acknowledged(draft: &Draft<'_>, group: &Group, firing: &BTreeSet<AlertId>) -> bool {
     let has = |subject| draft.get(&Key::Acknowledgement(subject)).is_some();
     has(Subject::Group(group.id.clone())) || firing.iter().all(|id| has(Subject::Alert(*id)))
@@ -264,7 +269,8 @@ fn reported(member: &Member<'_>) -> ReportedAlert {
     }
 }
 
-/// The same for the same report, whoever computes it.
+/// Derives a delivery id deterministically, so that every node computes the same id for the same
+/// notification.
 fn delivery_id(report: &Report, now: TimestampMs) -> String {
     let Target { receiver, kind, index } = &report.notified.target;
     let text = [&report.group, receiver, kind, &index.to_string(), &now.0.to_string()]
@@ -273,7 +279,7 @@ fn delivery_id(report: &Report, now: TimestampMs) -> String {
     Sha256::digest(text.as_bytes()).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Alertmanager's order: by job, by instance, those with fewer labels first, then by labels.
+/// Alertmanager's sort order for alerts: by job, by instance, by number of labels, and then by labels.
 pub(in crate::alertmanager) fn compare_labels(a: &LabelSet, b: &LabelSet) -> Ordering {
     for name in ["job", "instance"] {
         let order = match (a.get(name), b.get(name)) {

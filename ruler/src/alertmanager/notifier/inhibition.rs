@@ -1,4 +1,4 @@
-//! Alerts that silence others.
+//! Applies inhibition rules: firing source alerts suppress notifications for target alerts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,8 @@ use super::super::config::{Config, InhibitRule};
 use super::super::matchers::{LabelSet, Matcher};
 use super::super::state::{AlertId, Record, State};
 
-/// The alerts that silence others at one time, by rule and the labels that must be equal.
+/// Evaluates inhibition rules at one point in time. Source alerts are indexed by rule and by the values of
+/// the `equal` labels.
 #[derive(Debug)]
 pub(in crate::alertmanager) struct Inhibitor<'a> {
     rules: &'a [InhibitRule],
@@ -17,11 +18,11 @@ pub(in crate::alertmanager) struct Inhibitor<'a> {
     sources: Option<Vec<BTreeMap<Vec<&'a str>, Vec<Source>>>>,
 }
 
-/// An alert that silences others.
+/// A firing alert that matches the source side of a rule.
 #[derive(Debug)]
 struct Source {
     id: AlertId,
-    /// Whether the rule could silence it too.
+    /// Whether the alert also matches the target side of the rule.
     is_target: bool,
 }
 
@@ -38,7 +39,8 @@ impl<'a> Inhibitor<'a> {
         Self { rules: &config.inhibit_rules, state, now, sources: None }
     }
 
-    /// The alerts that silence one with these labels. An alert on both sides of a rule is not silenced by another such.
+    /// Returns the alerts that inhibit an alert with these labels. Alerts that match both sides of a rule do
+    /// not inhibit each other.
     pub(in crate::alertmanager) fn inhibited_by(&mut self, labels: &LabelSet) -> BTreeSet<AlertId> {
         let mut found = BTreeSet::new();
         let rules = self.rules;
@@ -46,7 +48,7 @@ impl<'a> Inhibitor<'a> {
             rules.iter().enumerate().filter(|(_, rule)| matches(&rule.target_matchers, labels))
         {
             let is_source = matches(&rule.source_matchers, labels);
-            // Most alerts are no target: only the first that is one pays for the look at all alerts.
+            // Most alerts match no target, so the scan of all alerts is deferred until one does.
             let sources = self.sources.get_or_insert_with(|| find_sources(rules, self.state, self.now));
             let candidates = sources[place].get(&equal_values(rule, labels)).into_iter().flatten();
             found

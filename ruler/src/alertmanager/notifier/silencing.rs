@@ -1,4 +1,4 @@
-//! How silences are made, changed and ended.
+//! Creates, updates and expires silences.
 
 use saturn_model::{MatchOp, TimestampMs};
 use saturn_promql::quote;
@@ -8,33 +8,33 @@ use super::super::matchers::Matcher;
 use super::super::silences::{Silence, SilenceState};
 use super::super::state::{Change, Draft, Key, Record, State};
 
-/// Most silences of a tenant, the expired ones included.
+/// Maximum number of silences per tenant, including expired ones.
 pub const SILENCES_MAX: usize = 10_000;
 
-/// A silence that somebody wants.
+/// A request to create or update a silence.
 #[derive(Clone, Debug)]
 pub struct WantedSilence {
-    /// The one to change; empty for a new one.
+    /// The id of the silence to update; empty to create one.
     pub id: String,
-    /// Name, operator and value of what an alert must match.
+    /// The matchers, each as name, operator and value.
     pub matchers: Vec<(String, MatchOp, String)>,
-    /// When it begins; the past means now.
+    /// The start time. A time in the past means now.
     pub starts_at: TimestampMs,
-    /// When it ends.
+    /// The end time.
     pub ends_at: TimestampMs,
-    /// Who wants it.
+    /// The author.
     pub created_by: String,
-    /// Why.
+    /// The reason for the silence.
     pub comment: String,
 }
 
-/// Why a silence is not made. The texts are Alertmanager's.
+/// An error from creating, updating or expiring a silence. The messages match Alertmanager's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SilenceError {
-    /// The one to change does not exist.
+    /// The silence does not exist.
     #[error("silence not found")]
     NotFound,
-    /// It makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
 }
@@ -66,7 +66,8 @@ fn read_matchers(wanted: &WantedSilence) -> Result<Vec<Matcher>, SilenceError> {
     Ok(matchers)
 }
 
-/// Makes or changes a silence: its id, and what has to be committed. `new_id` is taken if it needs one.
+/// Creates or updates a silence. Returns its id and the changes to commit. `new_id` is used if a new silence
+/// is created.
 pub(super) fn set(
     state: &State,
     now: TimestampMs,
@@ -112,7 +113,7 @@ pub(super) fn set(
     Ok((new_id.to_owned(), draft.into_changes()))
 }
 
-/// Ends a silence now.
+/// Expires a silence immediately.
 pub(super) fn expire(state: &State, now: TimestampMs, id: &str) -> Result<Vec<Change>, SilenceError> {
     let mut draft = Draft::new(state);
     let Some(Record::Silence(silence)) = draft.get(&Key::Silence(id.to_owned())) else {

@@ -1,4 +1,4 @@
-//! What the answer of a receiver means for its notification.
+//! Classifies a receiver's HTTP response as success, retryable failure or permanent failure.
 
 use jiff::Timestamp;
 use saturn_model::TimestampMs;
@@ -7,30 +7,31 @@ use serde_json::Value;
 use super::super::config::{Channel, Integration};
 use super::super::notifier::Outcome;
 
-/// Most characters of an answer that an error shows.
+/// Maximum number of characters of a response body to quote in an error.
 const SHOWN_MAX: usize = 200;
 
-/// The answer to a request.
+/// A receiver's HTTP response.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Answer<'a> {
-    /// The status.
+    /// The HTTP status.
     pub status: u16,
-    /// The header `Retry-After`.
+    /// The `Retry-After` header.
     pub retry_after: Option<&'a str>,
     /// The beginning of the body.
     pub body: &'a str,
 }
 
-/// What an answer means.
+/// The result of classifying a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// What to tell the notifier.
+    /// The outcome to report to the notifier.
     pub outcome: Outcome,
-    /// What is wrong, for logs and users.
+    /// The error message for logs and users, if the attempt failed.
     pub error: Option<String>,
 }
 
-/// Judges the answer to a request. No answer at all is an [`Outcome::Retry`].
+/// Classifies a receiver's response. If there is no response at all, the caller should report
+/// [`DeliveryOutcome::Retry`].
 pub fn judge(integration: &Integration, answer: Answer<'_>, now: TimestampMs) -> Verdict {
     let shown: String = answer.body.trim().chars().take(SHOWN_MAX).collect();
     if answer.status / 100 == 2 {
@@ -54,7 +55,7 @@ pub fn judge(integration: &Integration, answer: Answer<'_>, now: TimestampMs) ->
     Verdict { outcome, error: Some(error) }
 }
 
-/// Whether a receiver says with this status that it has too much to do.
+/// Whether this status means rate limiting for this type of receiver.
 fn may_come_later(channel: &Channel, status: u16) -> bool {
     match channel {
         Channel::PagerDuty(pagerduty) if pagerduty.service_key.is_set() => status == 403,
@@ -64,7 +65,7 @@ fn may_come_later(channel: &Channel, status: u16) -> bool {
 }
 
 fn retry_after_ms(answer: Answer<'_>, now: TimestampMs) -> Option<i64> {
-    // Telegram says it in the body.
+    // Telegram puts the delay in the body.
     let in_body = || serde_json::from_str::<Value>(answer.body).ok()?["parameters"]["retry_after"].as_i64();
     let Some(text) = answer.retry_after.map(str::trim) else {
         return in_body().map(|seconds| seconds.saturating_mul(1000).max(0));
@@ -76,7 +77,7 @@ fn retry_after_ms(answer: Answer<'_>, now: TimestampMs) -> Option<i64> {
     Some((time.as_millisecond() - now.0).max(0))
 }
 
-/// Why a receiver refuses a request that it answers with success.
+/// Extracts the error from the body of a 2xx response. Slack and Telegram report errors this way.
 fn refusal(channel: &Channel, body: &str) -> Option<String> {
     let name = match channel {
         Channel::Slack(_) => "Slack",
@@ -98,7 +99,7 @@ fn refusal(channel: &Channel, body: &str) -> Option<String> {
     }
 }
 
-/// The place of a message that later ones can change or answer.
+/// Extracts the channel and timestamp of a Slack message, if later notifications update it or reply to it.
 fn receipt(integration: &Integration, body: &str) -> Option<String> {
     let Channel::Slack(slack) = &integration.channel else {
         return None;

@@ -1,4 +1,4 @@
-//! Messages for Microsoft Teams, Telegram and Discord.
+//! Renders messages for Microsoft Teams, Telegram and Discord.
 
 use serde_json::json;
 
@@ -6,12 +6,12 @@ use super::super::config::{Discord, Teams, TeamsV2, Telegram};
 use super::{HttpRequest, PayloadError, Render, Secret, present, shorten};
 use crate::template::AlertStatus;
 
-/// Longest text of a message for Telegram, in characters.
+/// Maximum length of a Telegram message, in characters.
 const TELEGRAM_MAX: usize = 4096;
-/// Longest texts for Discord, in characters: content, title, description.
+/// Maximum lengths of Discord's content, title and description, in characters.
 const DISCORD_MAX: [usize; 3] = [2000, 256, 4096];
 
-/// The first if anything fires, the second if all is over.
+/// Returns `firing` if any alert is firing, and `resolved` otherwise.
 fn by_status<T>(render: &Render<'_>, firing: T, resolved: T) -> T {
     if render.data.status() == AlertStatus::Firing { firing } else { resolved }
 }

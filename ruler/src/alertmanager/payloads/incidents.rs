@@ -1,4 +1,4 @@
-//! Events for PagerDuty and alerts for Opsgenie.
+//! Renders events for PagerDuty and alerts for Opsgenie.
 
 use serde_json::{Value, json};
 
@@ -6,16 +6,16 @@ use super::super::config::{Opsgenie, PagerDuty};
 use super::{HttpRequest, PayloadError, Render, Secret, present, shorten};
 use crate::template::AlertStatus;
 
-/// Longest summary of an event, in characters.
+/// Maximum length of a PagerDuty summary, in characters.
 const SUMMARY_MAX: usize = 1024;
-/// Largest event, in bytes.
+/// Maximum size of a PagerDuty event, in bytes.
 const EVENT_BYTES_MAX: usize = 512_000;
-/// What stands in place of details that make an event too large.
+/// Replaces the details if they make an event too large.
 const TOO_LARGE: &str =
     "Custom details have been removed because the original event exceeds the maximum size of 512KB";
-/// Longest title of an alert, in characters.
+/// Maximum length of an Opsgenie alert title, in characters.
 const MESSAGE_MAX: usize = 130;
-/// Where the first API of PagerDuty is.
+/// The URL of the PagerDuty Events API v1.
 const FIRST_API_URL: &str = "https://events.pagerduty.com/generic/2010-04-15/create_event.json";
 
 pub(super) fn pagerduty(pagerduty: &PagerDuty, render: &Render<'_>) -> Result<HttpRequest, PayloadError> {
@@ -38,7 +38,7 @@ fn action(render: &Render<'_>) -> &'static str {
     if render.data.status() == AlertStatus::Resolved { "resolve" } else { "trigger" }
 }
 
-/// An event of the second API.
+/// Renders an event for the Events API v2.
 fn event(pagerduty: &PagerDuty, render: &Render<'_>, details: &Value) -> Result<HttpRequest, PayloadError> {
     let text = |field, template: &str| render.text(field, template);
     let severity = if pagerduty.severity.is_empty() { "error" } else { &pagerduty.severity };
@@ -81,7 +81,7 @@ fn event(pagerduty: &PagerDuty, render: &Render<'_>, details: &Value) -> Result<
     HttpRequest::post(Secret::new(&*pagerduty.url), &event)
 }
 
-/// An event of the first API.
+/// Renders an event for the Events API v1.
 fn first_event(
     pagerduty: &PagerDuty,
     render: &Render<'_>,
@@ -155,7 +155,7 @@ pub(super) fn opsgenie(opsgenie: &Opsgenie, render: &Render<'_>) -> Result<Vec<H
     Ok(requests)
 }
 
-/// The parts between commas that are not empty, as they are.
+/// Splits at commas and drops empty items. The items are not trimmed.
 fn split(text: &str) -> Vec<Value> {
     text.trim().split(',').filter(|part| !part.is_empty()).map(Value::from).collect()
 }
@@ -172,7 +172,7 @@ fn responders(opsgenie: &Opsgenie, render: &Render<'_>) -> Result<Vec<Value>, Pa
         }
         let mut fields =
             present([("id", text(&responder.id)?), ("name", name), ("username", text(&responder.username)?)]);
-        // Whoever has no name here was meant for other alerts.
+        // Skip responders whose templates expand to nothing for these alerts.
         if !fields.is_empty() {
             fields.insert("type", kind.into());
             responders.push(json!(fields));

@@ -1,4 +1,4 @@
-//! Mails: who gets them, and their text as it goes to the mail server.
+//! Renders email notifications and encodes them as MIME messages.
 
 use std::fmt::Write;
 
@@ -8,27 +8,27 @@ use saturn_model::TimestampMs;
 use super::super::config::{Email, Threading};
 use super::{PayloadError, Render};
 
-/// Longest line of a body, in bytes.
+/// Maximum length of a body line, in bytes.
 const LINE_MAX: usize = 76;
-/// Longest part of a header that is encoded as one word, in bytes.
+/// Maximum length of an encoded word in a header, in bytes.
 const WORD_MAX: usize = 63;
 
-/// A mail.
+/// A rendered email.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mail {
     /// The sender's address.
     pub from: String,
-    /// The addresses of those who get it.
+    /// The recipients' addresses.
     pub to: Vec<String>,
-    /// Its subject.
+    /// The subject.
     pub subject: String,
-    /// All headers but those that say how the body is written.
+    /// All headers except those that describe the encoding of the body.
     pub headers: Vec<(String, String)>,
     /// The body as plain text, if there is one.
     pub text: Option<String>,
     /// The body as HTML, if there is one.
     pub html: Option<String>,
-    /// What separates the bodies.
+    /// The MIME boundary between the bodies.
     boundary: String,
 }
 
@@ -84,7 +84,7 @@ fn format_time(format: &str, time: TimestampMs) -> String {
     Timestamp::from_millisecond(time.0).unwrap_or_default().strftime(format).to_string()
 }
 
-/// The bare addresses of a list such as `a@x.org, Ann <b@x.org>`.
+/// Extracts the bare addresses from a list such as `a@x.org, Ann <b@x.org>`.
 fn addresses(list: &str) -> Vec<String> {
     let (mut parts, mut quoted) = (vec![String::new()], false);
     for c in list.chars() {
@@ -108,7 +108,7 @@ fn addresses(list: &str) -> Vec<String> {
 }
 
 impl Mail {
-    /// The mail as it goes to the mail server, with lines that end in CR LF.
+    /// Encodes the email for SMTP, with CRLF line endings.
     pub fn to_message(&self) -> String {
         let mut message = String::new();
         for (name, value) in &self.headers {
@@ -120,7 +120,7 @@ impl Mail {
             message,
             "Content-Type: multipart/alternative;  boundary={boundary}\r\nMIME-Version: 1.0\r\n"
         );
-        // Readers show the last part that they understand.
+        // Mail clients display the last part that they support, so HTML comes last.
         for (kind, body) in [("plain", &self.text), ("html", &self.html)] {
             if let Some(body) = body {
                 let _ = write!(
@@ -135,7 +135,7 @@ impl Mail {
     }
 }
 
-/// Writes a header's value; anything but printable ASCII is encoded (RFC 2047), line breaks too.
+/// Encodes a header value (RFC 2047) unless it is printable ASCII. Line breaks are encoded too.
 fn encode_header(value: &str) -> String {
     if value.chars().all(|c| c == '\t' || c == ' ' || c.is_ascii_graphic()) {
         return value.to_owned();
@@ -161,7 +161,7 @@ fn encode_header(value: &str) -> String {
     words.iter().map(|word| format!("=?utf-8?q?{word}?=")).collect::<Vec<_>>().join(" ")
 }
 
-/// Writes a body in lines that every mail server accepts (RFC 2045).
+/// Encodes a body as quoted-printable (RFC 2045).
 fn quoted_printable(body: &str) -> String {
     let lines: Vec<&str> = body.split('\n').map(|line| line.strip_suffix('\r').unwrap_or(line)).collect();
     lines.into_iter().map(quoted_printable_line).collect::<Vec<_>>().join("\r\n")

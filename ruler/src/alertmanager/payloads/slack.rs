@@ -1,4 +1,4 @@
-//! Messages for Slack.
+//! Renders messages for Slack.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::super::config::{Slack, SlackAction};
 use super::{HttpRequest, PayloadError, Render, Secret, present, shorten};
 
-/// Longest title, in characters.
+/// Maximum length of a title, in characters.
 const TITLE_MAX: usize = 1024;
 
 pub(super) fn render(slack: &Slack, render: &Render<'_>) -> Result<Vec<HttpRequest>, PayloadError> {
@@ -27,7 +27,7 @@ pub(super) fn render(slack: &Slack, render: &Render<'_>) -> Result<Vec<HttpReque
     let post = |url: Secret, message: &BTreeMap<&str, Value>| {
         Ok(HttpRequest::post(url, message)?.with_timeout(slack.timeout_ms))
     };
-    // The first message of a group is known by its channel and time.
+    // The receipt identifies the group's first message by channel and timestamp.
     let Some((channel, time)) = render.receipt.and_then(|receipt| receipt.split_once(' ')) else {
         return Ok(vec![post(url, &message)?]);
     };

@@ -1,4 +1,4 @@
-//! The body of webhooks: version 4 of Alertmanager's, or one that the configuration describes.
+//! Renders webhook bodies: Alertmanager's format (version 4), or a custom payload from the configuration.
 
 use serde::Serialize;
 
@@ -6,7 +6,7 @@ use super::super::config::Webhook;
 use super::{HttpRequest, PayloadError, Render};
 use crate::template::Data;
 
-/// Alertmanager's body; its keys come in this order.
+/// Alertmanager's webhook body, with the fields in Alertmanager's order.
 #[derive(Serialize)]
 struct Message<'a> {
     #[serde(flatten)]

@@ -1,4 +1,4 @@
-//! Runs rule tests: all groups at each step, with the input series as far as they reach by then.
+//! Runs rule tests. Each step evaluates all groups, with only the input samples up to that step visible.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,38 +21,38 @@ use crate::rules::state::{GroupState, Health};
 
 mod check;
 
-/// Whether a run keeps what it takes to explain alerts.
+/// Whether a run records the history that is needed to explain alerts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Explain {
-    /// Failures of alerts come with the values, states and reasons of all steps before.
+    /// Failed alert checks include the values, states and reasons of all earlier steps.
     Yes,
-    /// They do not.
+    /// Failed alert checks include no explanation.
     No,
 }
 
-/// How a test came out.
+/// The result of one test.
 #[derive(Clone, Debug, Serialize)]
 pub struct TestReport {
-    /// Its name, or its number.
+    /// The test's name, or its number if it has none.
     pub name: String,
-    /// The time that it calls 0.
+    /// The timestamp that corresponds to time 0 in the test.
     pub start: TimestampMs,
-    /// How many checks it has.
+    /// The number of checks in the test.
     pub checks: usize,
-    /// What is not as expected; empty if it passed.
+    /// The failures; empty if the test passed.
     pub failures: Vec<TestFailure>,
 }
 
-/// Something that is not as a test expects it.
+/// A failed check, or an error that stopped a test.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct TestFailure {
-    /// What was checked, and when; or what went wrong.
+    /// The check and its time, or the error message.
     pub text: String,
-    /// What the test expects, one item a line. Nothing if it could not be compared.
+    /// The expected items, one per line. Empty if no comparison was possible.
     pub expected: Vec<String>,
-    /// What was there.
+    /// The actual items.
     pub found: Vec<String>,
-    /// Why.
+    /// The history that explains the alerts that differ.
     pub explanation: Vec<Explanation>,
 }
 
@@ -63,7 +63,7 @@ impl TestFailure {
 }
 
 impl TestFile {
-    /// Runs all tests with the groups of the rule files.
+    /// Runs all tests against the groups from the rule files.
     pub fn run(&self, groups: &[Group], explain: Explain) -> Vec<TestReport> {
         let mut ordered: Vec<&Group> = groups.iter().collect();
         ordered.sort_by_key(|group| self.group_eval_order.iter().position(|name| *name == group.name));
@@ -83,7 +83,7 @@ impl TestFile {
     }
 }
 
-/// The input and what rules have written, as far as a time: later input is not there yet.
+/// A query source that hides the samples after `time`, because later input has not been ingested yet.
 struct Until<'a> {
     store: &'a Store,
     time: TimestampMs,
@@ -98,19 +98,19 @@ impl Source for Until<'_> {
     }
 }
 
-/// A test at work.
+/// The state of a running test.
 struct Runner<'a> {
     file: &'a TestFile,
     test: &'a Test,
     external_labels: Labels,
     groups: Vec<(&'a Group, GroupState)>,
     store: Store,
-    /// The step at hand.
+    /// The time of the current step.
     now: TimestampMs,
-    /// Expressions by text: rules ask the same at each step.
+    /// Cache of parsed expressions, because rules run the same queries at every step.
     parsed: BTreeMap<String, Arc<Expr>>,
     explain: Explain,
-    /// What the alerting rules under test did, by name of the alert.
+    /// The history of the alerting rules under test, by alert name.
     history: BTreeMap<String, Vec<Explanation>>,
 }
 
@@ -166,7 +166,7 @@ impl<'a> Runner<'a> {
         failures
     }
 
-    /// Evaluates all groups, and gives the errors of their rules.
+    /// Evaluates all groups and returns the errors of their rules.
     fn step(&mut self) -> Vec<TestFailure> {
         let mut errors = Vec::new();
         for place in 0..self.groups.len() {
@@ -225,7 +225,7 @@ impl<'a> Runner<'a> {
         Ok(result.value)
     }
 
-    /// Keeps what the alerts of a group did at this step, if a check asks for them.
+    /// Records the explanations of a group's alerts at this step, for the alerts that the test checks.
     fn remember(&mut self, group: &Group, state: &GroupState) {
         for (rule, state) in group.rules.iter().zip(&state.rules) {
             let is_tested = self.test.alert_rule_test.iter().any(|check| check.alertname == rule.name);
@@ -240,7 +240,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// The alerts of a name that fire now.
+    /// The currently firing alerts with this name.
     fn firing(&self, name: &str) -> Vec<super::ExpectedAlert> {
         let rules = self.groups.iter().flat_map(|(group, state)| group.rules.iter().zip(&state.rules));
         let rules = rules.filter(|(rule, _)| rule.name == name);
@@ -257,7 +257,7 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// The input series, all of them.
+/// Loads all input series into a store.
 fn input(test: &Test) -> Result<Store, String> {
     let mut series = BTreeMap::new();
     for input in &test.input_series {
@@ -278,7 +278,7 @@ fn input(test: &Test) -> Result<Store, String> {
     Ok(store)
 }
 
-/// A result that a rule or a check can work with.
+/// Converts a query result to an instant vector, as rules and checks require.
 fn samples(value: Value) -> Result<Vec<VectorSample>, String> {
     match value {
         Value::Vector(samples) => Ok(samples),

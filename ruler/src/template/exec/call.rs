@@ -1,24 +1,24 @@
-//! Commands: values, fields, and calls of functions and methods with their arguments.
+//! Evaluates template commands: constants, field accesses, and function and method calls.
 
 use super::{Frame, Place, Result};
 use crate::template::functions::{Function, Parameter, builtins, methods};
 use crate::template::syntax::{Command, Number, Operand, Term};
 use crate::template::value::{IntegerKind, Value};
 
-/// A call before its arguments are evaluated.
+/// A call whose arguments have not been evaluated yet.
 struct Call<'t> {
     function: &'static Function,
-    /// What an error of the function itself quotes.
+    /// The location to report if the function itself fails.
     place: Place<'t>,
     given: Given<'t>,
-    /// What a method belongs to.
+    /// The receiver, if this is a method call.
     receiver: Option<Value>,
 }
 
-/// What a function or method gets.
+/// The inputs of a function or method: its arguments and the piped value.
 struct Given<'t> {
     arguments: &'t [Operand],
-    /// The result of the command before, which becomes the last argument.
+    /// The result of the previous command, which becomes the last argument.
     last: Option<Value>,
 }
 
@@ -31,7 +31,7 @@ impl Given<'_> {
 }
 
 impl<'t> Frame<'t, '_> {
-    /// Evaluates a command; `last` is the result of the one before it in the pipeline.
+    /// Evaluates a command. `last` is the result of the previous command in the pipeline.
     pub(super) fn command(
         &mut self,
         dot: &Value,
@@ -63,7 +63,7 @@ impl<'t> Frame<'t, '_> {
         }
     }
 
-    /// The value of an operand that calls nothing.
+    /// Evaluates an operand that is not a call.
     fn plain(&mut self, dot: &Value, operand: &'t Operand) -> Result<Value> {
         match &operand.term {
             Term::Dot => Ok(dot.clone()),
@@ -81,7 +81,8 @@ impl<'t> Frame<'t, '_> {
         }
     }
 
-    /// A number whose use does not say its type: how it is written does.
+    /// Evaluates a number whose type is not determined by its use. Its syntax decides between integer and
+    /// float.
     fn number(&mut self, number: &Number) -> Result<Value> {
         let text = number.text.as_str();
         let is_hexadecimal = text.len() > 2 && text.to_ascii_lowercase().starts_with("0x");
@@ -95,7 +96,7 @@ impl<'t> Frame<'t, '_> {
         }
     }
 
-    /// Evaluates fields and methods, one after the other. The last one gets the arguments.
+    /// Evaluates a chain of fields and methods. The last one receives the arguments.
     fn fields(&mut self, dot: &Value, operand: &'t Operand, given: Given<'t>) -> Result<Value> {
         let place = Place::operand(operand);
         self.place = place;
@@ -194,7 +195,7 @@ impl<'t> Frame<'t, '_> {
             values.push(self.checked(last, parameter(count - 1))?);
         }
         if name == "call" {
-            // No value is a function.
+            // Function values do not exist here, so `call` always fails.
             self.place = place;
             let callee = arguments.first().map_or_else(String::new, ToString::to_string);
             return match values.first() {
@@ -220,7 +221,8 @@ impl<'t> Frame<'t, '_> {
         }
     }
 
-    /// `and` and `or`: the first value that decides, or the last. Arguments behind it are not evaluated.
+    /// Evaluates `and` or `or`: returns the first value that decides the result, or else the last. Later
+    /// arguments are not evaluated.
     fn first_decisive(
         &mut self,
         dot: &Value,
@@ -238,7 +240,7 @@ impl<'t> Frame<'t, '_> {
         Ok(last.unwrap_or(value))
     }
 
-    /// Evaluates an argument for a parameter, or without one for the fields behind it.
+    /// Evaluates an argument for `parameter`. `None` means that the operand is the receiver of a field chain.
     fn argument(&mut self, dot: &Value, parameter: Option<Parameter>, operand: &'t Operand) -> Result<Value> {
         self.place = Place::operand(operand);
         let value = match &operand.term {
@@ -264,7 +266,7 @@ impl<'t> Frame<'t, '_> {
         self.checked(value, parameter)
     }
 
-    /// A constant takes the type of its parameter, if it can.
+    /// Converts a constant to the type of its parameter, if possible.
     fn constant(&mut self, dot: &Value, parameter: Parameter, operand: &'t Operand) -> Result<Value> {
         match (parameter, &operand.term) {
             (Parameter::Any | Parameter::Reflected, _) | (Parameter::Text, Term::Text { .. }) => {
@@ -279,7 +281,7 @@ impl<'t> Frame<'t, '_> {
         }
     }
 
-    /// Makes sure that a value fits a parameter.
+    /// Checks that a value has the type of its parameter.
     fn checked(&mut self, value: Value, parameter: Option<Parameter>) -> Result<Value> {
         let Some(parameter) = parameter else { return Ok(value) };
         match value {
@@ -296,7 +298,7 @@ impl<'t> Frame<'t, '_> {
     }
 }
 
-/// Bytes of a text, or items of a list or map, for the budget.
+/// The size of a value for the step budget: the bytes of a string, or the items of a list or map.
 fn size(value: &Value) -> usize {
     match value {
         Value::Text(_, text) => text.len(),

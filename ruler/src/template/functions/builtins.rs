@@ -1,4 +1,4 @@
-//! The functions that every Go template has.
+//! Go's builtin template functions.
 
 use std::rc::Rc;
 
@@ -8,8 +8,8 @@ use super::{Function, fixed, open, text};
 use crate::template::print::{Buffer, print_action, sprint, sprintf, sprintln};
 use crate::template::value::{Basic, IntegerKind, List, StructKind, Value};
 
-/// `and`, `or` and `call` are here for their names: they do not take their arguments like others, so the executor
-/// does their work.
+/// The builtins. `and`, `or` and `call` are listed only for their signatures: the executor implements them,
+/// because they evaluate their arguments differently.
 pub(in crate::template) const FUNCTIONS: &[Function] = &[
     open("and", &[Reflected], Reflected, |_, _| Ok(Value::Missing)),
     open("or", &[Reflected], Reflected, |_, _| Ok(Value::Missing)),
@@ -41,7 +41,7 @@ pub(in crate::template) const FUNCTIONS: &[Function] = &[
     open("urlquery", &[], Any, |_, values| Ok(Value::text(escape_query(&joined(values)?)))),
 ];
 
-/// The text of an escaper's arguments: one alone prints as an action would print it.
+/// Formats the arguments of an escaping function. A single argument is printed as an action would print it.
 fn joined(values: &[Value]) -> Result<String, String> {
     if let [value] = values {
         let mut buffer = Buffer::default();
@@ -78,7 +78,7 @@ fn equals(left: &Value, right: &Value) -> Result<bool, String> {
     })
 }
 
-/// Compares lists, maps and structs. Go can do so only with structs that hold neither lists nor maps.
+/// Compares lists, maps and structs. Go can only compare structs that contain neither lists nor maps.
 fn equals_compound(left: &Value, right: &Value) -> Result<bool, String> {
     let shape = |value: &Value| match value {
         Value::List(_) => 'l',
@@ -138,7 +138,7 @@ fn length(value: &Value) -> Result<Value, String> {
     }
 }
 
-/// A position in something of `length` items.
+/// Converts an index to a position in `0..=length`.
 fn position(index: &Value, length: usize) -> Result<usize, String> {
     match index {
         Value::Integer(_, number) => usize::try_from(*number)
@@ -151,7 +151,8 @@ fn position(index: &Value, length: usize) -> Result<usize, String> {
 }
 
 fn index(item: &Value, key: &Value) -> Result<Value, String> {
-    // One position behind the end passes the check for slices: Go's own look-up refuses it.
+    // An index equal to the length passes the bounds check, which is shared with `slice`. As in Go, the
+    // lookup then rejects it.
     match item {
         Value::List(list) => {
             let position = position(key, list.items.len())?;
@@ -194,7 +195,7 @@ fn slice(item: &Value, indexes: &[Value]) -> Result<Value, String> {
         }
     }
     Ok(match item {
-        // A part of a character becomes a sign for what cannot be shown.
+        // A partial UTF-8 character becomes the replacement character.
         Value::Text(kind, text) => {
             Value::Text(*kind, String::from_utf8_lossy(&text.as_bytes()[start..end]).into())
         }

@@ -1,4 +1,4 @@
-//! The methods of times, durations and the data of notifications.
+//! Template methods of times, durations and notification data.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use crate::template::print::{own_text, sorted_labels};
 use crate::template::time::Time;
 use crate::template::value::{IntegerKind, List, ListKind, Map, MapKind, StructKind, Value};
 
-/// Finds a method of a value's type.
+/// Looks up a method on the type of a value.
 pub(in crate::template) fn find(receiver: &Value, name: &str) -> Option<&'static Function> {
     let methods = match receiver {
         Value::Time(_) => TIME,
@@ -117,7 +117,7 @@ const TIME: &[Function] = &[
     fixed("YearDay", &[], |_, values| Ok(part(&values[0], "YearDay", IntegerKind::Int))),
 ];
 
-/// What `find` or a parameter has checked already.
+/// Panic message for a type mismatch, which `find` or the parameter check has already ruled out.
 const CHECKED: &str = "the type was checked before the call";
 
 fn map(value: &Value) -> &Map {
@@ -144,14 +144,15 @@ fn int64(number: i64) -> Value {
     Value::Integer(IntegerKind::Int64, number)
 }
 
-/// A duration as a float of larger units, computed as Go does: whole units first.
+/// Converts a duration to a float in a larger unit. As in Go, whole units and the remainder are converted
+/// separately.
 #[expect(clippy::cast_precision_loss, reason = "as in Go")]
 fn in_units(value: &Value, unit: i64) -> f64 {
     let nanoseconds = nanoseconds(value);
     (nanoseconds / unit) as f64 + (nanoseconds % unit) as f64 / unit as f64
 }
 
-/// The nearest multiple of a unit; halves go away from zero.
+/// Rounds to the nearest multiple of `unit`, with halves rounded away from zero.
 fn round(value: &Value, unit: &Value) -> i64 {
     let (value, unit) = (i128::from(nanoseconds(value)), i128::from(nanoseconds(unit)));
     let magnitude = if unit <= 0 { value.abs() } else { (value.abs() + unit / 2) / unit * unit };
@@ -159,7 +160,7 @@ fn round(value: &Value, unit: &Value) -> i64 {
     i64::try_from(value.signum() * magnitude).unwrap_or(nearest)
 }
 
-/// The units since 1970.
+/// The time since the Unix epoch, in units of `unit` nanoseconds.
 fn in_unit(value: &Value, unit: i128) -> Value {
     int64(i64::try_from(time(value).nanoseconds().div_euclid(unit)).unwrap_or(i64::MIN))
 }
@@ -178,7 +179,7 @@ fn sorted_pairs(map: &Map) -> Value {
     Value::flat_list(ListKind::Pairs, sorted_labels(map).map(pair).collect())
 }
 
-/// The names or values of pairs.
+/// Extracts the names or the values from a list of pairs.
 fn column(pairs: &Value, field: &str) -> Value {
     let cell = |pair: &Value| {
         let Value::Struct(pair) = pair else { return None };

@@ -1,4 +1,4 @@
-//! The functions of templates in notifications.
+//! The functions that are available in notification templates.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ pub(in crate::template) const FUNCTIONS: &[Function] = &[
     fixed("urlUnescape", &[Text], |_, values| unescape_query(text(&values[0])).map(Value::text)),
     open("stringSlice", &[], Text, |_, values| Ok(Value::texts(ListKind::Texts, values.iter().map(text)))),
     fixed("routeLabels", &[Text], |outside, values| outside.route_label(text(&values[0])).map(Value::text)),
-    // Saturn's own.
+    // A Saturn extension.
     fixed("acknowledgeURL", &[], |outside, _| Ok(Value::text(outside.acknowledge_url()))),
     fixed("now", &[], |outside, _| Ok(Value::Time(Time::from_milliseconds(outside.now())))),
     fixed("since", &[AnyTime], |outside, values| {
@@ -74,7 +74,7 @@ fn decode_base64(text: &str) -> Result<String, String> {
         let at = match error {
             base64::DecodeError::InvalidByte(at, _)
             | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => at,
-            // The last four characters are not complete.
+            // The last group of four characters is incomplete.
             base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding => text.len() / 4 * 4,
         };
         format!("illegal base64 data at input byte {at}")
@@ -82,7 +82,7 @@ fn decode_base64(text: &str) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// A map of keys and values in turn.
+/// Builds a map from alternating keys and values.
 fn dict(values: &[Value]) -> Result<Value, String> {
     if !values.len().is_multiple_of(2) {
         return Err("dict requires an even number of arguments".into());

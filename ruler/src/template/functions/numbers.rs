@@ -1,4 +1,4 @@
-//! Numbers, durations and times as people read them.
+//! The `humanize` family of template functions, and conversions of numbers to times and durations.
 
 use saturn_promql::quote;
 
@@ -6,12 +6,12 @@ use crate::template::print::format_float;
 use crate::template::time::Time;
 use crate::template::value::{IntegerKind, TextKind, Value};
 
-/// Four significant digits.
+/// Formats a value with four significant digits.
 fn short(value: f64) -> String {
     format_float(value, 'g', Some(4))
 }
 
-/// Takes anything that stands for a number.
+/// Converts a number, numeric string or duration to a float.
 #[expect(clippy::cast_precision_loss, reason = "as in Go")]
 pub(super) fn to_float(value: &Value) -> Result<f64, String> {
     match value {
@@ -39,7 +39,8 @@ fn parse_float(text: &str) -> Result<f64, String> {
     if value.is_infinite() && !is_named { Err(problem("value out of range")) } else { Ok(value) }
 }
 
-/// Shortens numbers with a prefix for each factor: large ones with `large`, small ones with `m`, `u`, `n` and so on.
+/// Formats a number with an SI prefix: `k`, `M` and so on for large values, and `m`, `u` and so on for small
+/// ones.
 pub(super) fn humanize(mut value: f64) -> String {
     if value == 0.0 || !value.is_finite() {
         return short(value);
@@ -69,7 +70,7 @@ fn with_prefix(mut value: f64, factor: f64, prefixes: &[&'static str]) -> String
     short(value) + prefix
 }
 
-/// Multiplies a small number until it is at least one, and returns the prefix for that.
+/// Scales a small number up until its magnitude is at least 1, and returns the matching SI prefix.
 fn enlarge(value: &mut f64) -> &'static str {
     let mut prefix = "";
     for next in ["m", "u", "n", "p", "f", "a", "z", "y"] {
@@ -115,7 +116,7 @@ pub(super) fn humanize_timestamp(value: f64) -> Result<String, String> {
     if value.is_finite() { Ok(to_time(value)?.to_string()) } else { Ok(short(value)) }
 }
 
-/// The time that a number of seconds since 1970 stands for, in whole milliseconds.
+/// Converts Unix seconds to a time, truncated to milliseconds.
 #[expect(clippy::cast_possible_truncation, reason = "the range is checked first")]
 pub(super) fn to_time(seconds: f64) -> Result<Time, String> {
     if !seconds.is_finite() {

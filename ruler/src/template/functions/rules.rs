@@ -1,4 +1,4 @@
-//! The functions of templates in rules.
+//! The functions that are available in rule templates.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -55,7 +55,7 @@ pub(in crate::template) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// Whether a regular expression matches anywhere in a text.
+/// `match`: whether a regular expression matches anywhere in a string.
 pub(super) const MATCH: Function = fixed("match", &[Text, Text], |outside, values| {
     let text_of = text(&values[1]);
     Ok(Value::Bool(regex(outside.meter(), text(&values[0]), text_of)?.is_match(text_of)))
@@ -67,7 +67,7 @@ pub(super) const REPLACE: Function = fixed("reReplaceAll", &[Text, Text, Text], 
         let quoted = if pattern.contains('`') { quote(pattern) } else { format!("`{pattern}`") };
         format!("regexp: Compile({quoted}): {error}")
     })?;
-    // Each match makes the text longer by the replacement, and by the groups that it repeats.
+    // Each match can grow the output by the replacement and by the capture groups that it references.
     let matches = regex.find_iter(original).count();
     let longest = replacement.len().saturating_mul(1 + original.len() / matches.max(1));
     outside.meter().charge(matches.saturating_mul(longest) / 64)?;
@@ -82,7 +82,8 @@ fn seconds(milliseconds: i64) -> f64 {
     milliseconds as f64 / 1000.0
 }
 
-/// Prometheus takes all between two numbers for a unit, signs as well.
+/// Builds Prometheus's error for an invalid duration, in which the unit is everything between two numbers,
+/// including punctuation.
 fn duration_error(text: &str, error: &InvalidDuration) -> String {
     let is_digit = |c: char| c.is_ascii_digit();
     let rest = text.trim_start_matches(is_digit);
@@ -123,7 +124,7 @@ fn sort_by_label(samples: &Value, name: &str) -> Result<Value, String> {
     Ok(Value::flat_list(ListKind::Samples, keyed.into_iter().map(|(_, sample)| sample).collect()))
 }
 
-/// The address of an expression's graph or table.
+/// The relative URL of an expression's graph or table view.
 fn link(expression: &str, tab: u8) -> Value {
     Value::text(format!("/graph?g0.expr={}&g0.tab={tab}", escape_query(expression)))
 }

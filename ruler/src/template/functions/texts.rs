@@ -1,4 +1,4 @@
-//! Functions over texts: escapes, the case of letters, regular expressions, addresses.
+//! String helpers for template functions: escaping, title case, regular expressions and host names.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,7 @@ use saturn_promql::is_printable;
 use super::Meter;
 use crate::template::limits::{NESTING_MAX, REGEX_BYTES_MAX};
 
-/// Escapes what has a meaning in HTML.
+/// Escapes HTML special characters.
 pub(in crate::template) fn escape_html(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
@@ -27,7 +27,7 @@ pub(in crate::template) fn escape_html(text: &str) -> String {
     escaped
 }
 
-/// Escapes what has a meaning in a string of JavaScript.
+/// Escapes special characters for a JavaScript string.
 pub(super) fn escape_js(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
@@ -41,7 +41,7 @@ pub(super) fn escape_js(text: &str) -> String {
     escaped
 }
 
-/// Escapes a value in the query of a URL.
+/// Escapes a value for a URL query string.
 pub(super) fn escape_query(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -54,7 +54,7 @@ pub(super) fn escape_query(text: &str) -> String {
     escaped
 }
 
-/// Undoes [`escape_query`].
+/// Reverses [`escape_query`].
 pub(super) fn unescape_query(text: &str) -> Result<String, String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -79,19 +79,20 @@ pub(super) fn unescape_query(text: &str) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// What `title` does with the letters of a word behind the first.
+/// How `title` treats the letters after the first in each word.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WordRest {
     Kept,
     Lowered,
 }
 
-/// Makes the first letter of each word a capital. Words end as Unicode says: `o'neil` and `a_b` are one, `x-y` is two.
+/// Capitalises the first letter of each word, using Unicode word boundaries: `o'neil` and `a_b` are one word,
+/// and `x-y` is two.
 pub(super) fn title(text: &str, rest: WordRest) -> String {
     let mut titled = String::with_capacity(text.len());
     let (mut in_word, mut after_joint) = (false, false);
     for c in text.chars() {
-        // Between letters these signs belong to the word, unless two follow each other.
+        // These punctuation marks are part of a word, unless two of them are adjacent.
         let is_joint =
             matches!(c, '\'' | '.' | ':' | '\u{b7}' | '\u{2018}' | '\u{2019}' | '\u{2024}' | '\u{2027}');
         if after_joint && is_joint {
@@ -113,16 +114,16 @@ pub(super) fn title(text: &str, rest: WordRest) -> String {
     titled
 }
 
-/// Adds a letter as a capital; of a ligature only its first letter is one.
+/// Appends a letter in title case. For a ligature, only the first letter becomes a capital.
 fn push_title(titled: &mut String, c: char) {
     let mut capitals = c.to_uppercase();
     titled.extend(capitals.next());
     titled.extend(capitals.flat_map(char::to_lowercase));
 }
 
-/// Compiles a regular expression. The error is Go's.
+/// Compiles a regular expression, with Go's error messages.
 pub(super) fn regex(meter: &Meter, pattern: &str, text: &str) -> Result<Regex, String> {
-    // Matching takes time by both lengths.
+    // The cost of matching grows with the lengths of both the pattern and the input.
     meter.charge(pattern.len().saturating_mul(1 + text.len() / 256) / 16)?;
     let parsing = |reason: &str| format!("error parsing regexp: {}", syntax_error(pattern, reason));
     let translated = translate_re2(pattern).map_err(|error| parsing(&error.reason))?;
@@ -137,7 +138,7 @@ pub(super) fn regex(meter: &Meter, pattern: &str, text: &str) -> Result<Regex, S
     })
 }
 
-/// What is wrong with a pattern, as Go says it; `otherwise` if that is not known.
+/// Returns Go's message for an invalid pattern, or `otherwise` if there is no known equivalent.
 fn syntax_error(pattern: &str, otherwise: &str) -> String {
     let found = match regex_syntax::parse(pattern) {
         Err(regex_syntax::Error::Parse(found)) => found,
@@ -162,7 +163,7 @@ fn syntax_error(pattern: &str, otherwise: &str) -> String {
             format!("invalid character class range: `{span}`")
         }
         ErrorKind::RepetitionMissing => {
-            // The span is the empty one before the operator.
+            // The error span is empty and precedes the operator.
             let operator = part(start, pattern.len());
             let end = if operator.starts_with('{') { operator.find('}') } else { Some(0) };
             let operator = end.map_or(operator, |end| &operator[..=end]);
@@ -180,7 +181,7 @@ fn syntax_error(pattern: &str, otherwise: &str) -> String {
     }
 }
 
-/// Host and port of an address; IPv6 hosts stand in brackets.
+/// Splits an address into host and port. IPv6 hosts are in brackets.
 fn split_port(address: &str) -> Option<(&str, &str)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = match host.strip_prefix('[') {
@@ -195,7 +196,7 @@ pub(super) fn strip_port(address: &str) -> &str {
     split_port(address).map_or(address, |(host, _)| host)
 }
 
-/// The first part of a host's name, with the port; addresses of numbers stay whole.
+/// Removes the domain from a host name and keeps the port. IP addresses are returned unchanged.
 pub(super) fn strip_domain(address: &str) -> String {
     let (host, port) = split_port(address).unwrap_or((address, ""));
     let without_zone = host.split('%').next().unwrap_or(host);

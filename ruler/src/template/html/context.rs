@@ -1,15 +1,15 @@
-//! Where in an HTML document a place is: what a browser would take the next characters for.
+//! The HTML parsing context, which describes how a browser would interpret the next characters.
 
 use saturn_promql::quote;
 
-/// A place in a document.
+/// The parser state at one point in a document.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Context {
     pub(super) state: State,
     pub(super) delimiter: Delimiter,
     pub(super) url_part: UrlPart,
     pub(super) slash: Slash,
-    /// For each `${` that is open in a template literal of JavaScript: how many braces are open in it.
+    /// The number of open braces in each open `${` of a JavaScript template literal.
     pub(super) braces: Vec<usize>,
     pub(super) attribute: Attribute,
     pub(super) element: Element,
@@ -19,15 +19,15 @@ pub(super) struct Context {
 pub(super) enum State {
     #[default]
     Text,
-    /// In a tag, where an attribute may begin.
+    /// Inside a tag, where an attribute may begin.
     Tag,
     AttributeName,
     AfterName,
     BeforeValue,
     Comment,
-    /// The text of a title or text area, which holds no elements.
+    /// The content of a `title` or `textarea`, which cannot contain elements.
     RawText,
-    /// The value of an attribute without a meaning of its own.
+    /// The value of an attribute that has no special meaning.
     Attribute,
     Url,
     SourceSet,
@@ -40,7 +40,7 @@ pub(super) enum State {
     ScriptRegex,
     ScriptBlockComment,
     ScriptLineComment,
-    /// `<!--` and `-->` begin comments in scripts, too.
+    /// `<!--` and `-->` also start comments in scripts.
     ScriptHtmlOpen,
     ScriptHtmlClose,
     Style,
@@ -67,7 +67,7 @@ impl State {
         )
     }
 
-    /// In a string or regular expression of JavaScript.
+    /// Whether the state is inside a JavaScript string or regular expression.
     pub(super) fn is_script_literal(self) -> bool {
         matches!(
             self,
@@ -118,10 +118,10 @@ impl State {
     }
 }
 
-/// What ends an attribute's value.
+/// The delimiter that ends the current attribute value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Delimiter {
-    /// There is no attribute.
+    /// Not inside an attribute value.
     #[default]
     None,
     DoubleQuote,
@@ -142,14 +142,14 @@ impl Delimiter {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum UrlPart {
-    /// At the start, where a scheme could stand.
+    /// At the start, where a scheme could appear.
     #[default]
     Start,
     BeforeQuery,
     QueryOrFragment,
 }
 
-/// What a slash in JavaScript begins.
+/// The meaning of the next slash in JavaScript.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Slash {
     #[default]
@@ -162,7 +162,7 @@ pub(super) enum Attribute {
     #[default]
     Plain,
     Script,
-    /// The type of a script, which decides whether it is one.
+    /// The `type` of a `script` element, which determines whether its content is JavaScript.
     ScriptType,
     Style,
     Url,
@@ -171,7 +171,7 @@ pub(super) enum Attribute {
 }
 
 impl Attribute {
-    /// The state in which the value begins.
+    /// The state in which the attribute's value begins.
     pub(super) fn value_state(self) -> State {
         match self {
             Self::Plain | Self::ScriptType => State::Attribute,
@@ -184,7 +184,7 @@ impl Attribute {
     }
 }
 
-/// Elements whose content is no common text.
+/// Elements that need special handling.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Element {
     #[default]
@@ -220,7 +220,7 @@ impl Element {
 }
 
 impl std::fmt::Display for Context {
-    /// The place as Go's errors name it.
+    /// Formats the context as in Go's errors.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let delimiter = match self.delimiter {
             Delimiter::None => "delimNone",
@@ -259,7 +259,7 @@ impl std::fmt::Display for Context {
     }
 }
 
-/// Text as errors quote it.
+/// Quotes the first 32 characters of `text` for an error message.
 pub(super) fn shown(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     quote(text.chars().take(32).collect::<String>())

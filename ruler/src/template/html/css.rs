@@ -1,9 +1,9 @@
-//! Values in styles.
+//! Decodes, filters and escapes values in CSS.
 
-/// What stands for a value that could do harm.
+/// The placeholder that replaces an unsafe value.
 pub(super) const UNSAFE: &str = "ZgotmplZ";
 
-/// Resolves the escapes of a style's text.
+/// Decodes CSS escape sequences.
 pub(super) fn decode(text: &str) -> String {
     let mut decoded = String::with_capacity(text.len());
     let mut rest = text;
@@ -20,7 +20,7 @@ pub(super) fn decode(text: &str) -> String {
         let code = u32::from_str_radix(&rest[..digits], 16).unwrap_or(0);
         decoded.push(char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER));
         rest = &rest[digits..];
-        // One space ends the escape and belongs to it.
+        // One whitespace character after the escape is part of it.
         rest = rest
             .strip_prefix("\r\n")
             .or_else(|| rest.strip_prefix([' ', '\t', '\n', '\x0c', '\r']))
@@ -29,7 +29,7 @@ pub(super) fn decode(text: &str) -> String {
     decoded + rest
 }
 
-/// Keeps plain values such as `10px`, `#f00` or `bold`.
+/// Allows simple values such as `10px`, `#f00` or `bold`, and replaces unsafe ones with the placeholder.
 pub(super) fn filter_value(text: &str) -> String {
     let decoded = decode(text);
     let is_bad = |c: char| "\0\"'()/;@[\\]`{}<>".contains(c);
@@ -39,7 +39,7 @@ pub(super) fn filter_value(text: &str) -> String {
     if decoded.contains(is_bad) || decoded.contains("--") || runs_code { UNSAFE.into() } else { decoded }
 }
 
-/// Escapes a value within a string.
+/// Escapes a value for a CSS string.
 pub(super) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
@@ -49,7 +49,7 @@ pub(super) fn escape(text: &str) -> String {
             '\0' | '\t' | '\n' | '\x0c' | '\r' | '"' | '&' | '\'' | '(' | ')' | '+' | '/' | ':' | ';'
             | '<' | '>' | '{' | '}' => {
                 escaped.push_str(&format!("\\{:x}", u32::from(c)));
-                // A space keeps what follows out of the escape.
+                // A space prevents the next character from being read as part of the escape.
                 let joins = |next: &char| next.is_ascii_hexdigit() || " \t\n\x0c\r".contains(*next);
                 if chars.peek().is_none_or(joins) {
                     escaped.push(' ');

@@ -1,4 +1,4 @@
-//! Escapes values for their place in a document.
+//! Escapes values for their context in an HTML document.
 
 use super::context::{Attribute, Context, Delimiter, Element, State};
 use super::css::{self, UNSAFE};
@@ -8,7 +8,7 @@ use crate::template::json::to_json;
 use crate::template::print::{Buffer, own_text, print_action};
 use crate::template::value::{TextKind, Value};
 
-/// One escape of a value. Several can follow each other: a URL is checked, then escaped, then made fit for its
+/// One escaping step. Steps can be chained: a URL is filtered, then percent-encoded, then escaped for its
 /// attribute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Escape {
@@ -30,7 +30,7 @@ pub(super) enum Escape {
     StyleText,
 }
 
-/// A value's text, and what it is known to be.
+/// Returns a value as a string, with its content type.
 pub(super) fn text_of(value: &Value) -> Result<(String, TextKind), String> {
     match value {
         Value::Text(kind, text) => Ok((text.to_string(), *kind)),
@@ -76,7 +76,7 @@ pub(super) fn escape(escape: Escape, value: &Value) -> Result<String, String> {
     })
 }
 
-/// Whether `&` of entities that are there already is escaped once more.
+/// Whether `&` is escaped, or left unchanged to preserve existing entities.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Entities {
     Kept,
@@ -118,7 +118,7 @@ fn unquoted(text: &str, entities: Entities) -> String {
     escaped
 }
 
-/// The text of HTML without its tags.
+/// Removes the tags from HTML and returns the remaining text.
 fn strip_tags(html: &str) -> String {
     let (mut stripped, mut context, mut rest) = (Vec::new(), Context::default(), html.as_bytes());
     let is_text = |context: &Context| matches!(context.state, State::Text | State::RawText);
@@ -145,7 +145,7 @@ fn strip_tags(html: &str) -> String {
     String::from_utf8_lossy(&stripped).into_owned()
 }
 
-/// A name that only names: one with a meaning could run code.
+/// Allows only attribute names without special meaning, because the others could execute code.
 fn attribute_name(text: &str) -> String {
     let name = text.to_lowercase();
     let is_plain = !name.is_empty() && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
@@ -158,7 +158,7 @@ fn is_safe_url(url: &str) -> bool {
         .is_none_or(|scheme| ["http", "https", "mailto"].iter().any(|safe| safe.eq_ignore_ascii_case(scheme)))
 }
 
-/// Whether the signs that structure a URL keep their meaning.
+/// Whether the reserved characters of a URL are preserved or percent-encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum UrlSigns {
     Kept,
@@ -188,7 +188,7 @@ fn url(text: &str, signs: UrlSigns) -> String {
     escaped
 }
 
-/// One address of a source set, with its width or density behind it.
+/// Filters one `srcset` candidate: a URL followed by a width or density.
 fn source(text: &str) -> String {
     let is_space = |c: char| " \t\n\x0c\r".contains(c);
     let start = text.len() - text.trim_start_matches(is_space).len();
@@ -201,10 +201,10 @@ fn source(text: &str) -> String {
     }
 }
 
-/// A value as JavaScript writes it.
+/// Formats a value as a JavaScript expression.
 fn script_value(value: &Value) -> String {
     let text = match value {
-        // Times have a JSON of their own; what else prints in its own way becomes a string.
+        // Times have their own JSON form. Other values with a `String` method become strings.
         Value::Time(_) => None,
         _ => own_text(value).map(Value::text),
     };
@@ -213,13 +213,13 @@ fn script_value(value: &Value) -> String {
         Ok(json) => {
             let joins = |byte: Option<&u8>| byte.is_some_and(|byte| is_script_name(*byte));
             let bytes = json.as_bytes();
-            // A space keeps words such as `null` apart from the script around them.
+            // Spaces separate words such as `null` from the surrounding script.
             if joins(bytes.first()) || joins(bytes.last()) { format!(" {json} ") } else { json }
         }
     }
 }
 
-/// Escapes control characters and line separators; these have no other meaning in any string.
+/// Escapes control characters and line separators, which are escaped the same way in all JavaScript literals.
 fn control(c: char) -> Option<String> {
     Some(match c {
         '\t' => "\\t".into(),

@@ -1,12 +1,12 @@
-//! Follows a document's text from place to place.
+//! Scans HTML text and computes the transitions between contexts.
 
 use super::context::{Attribute, Context, Delimiter, Element, State, UrlPart, shown};
 use super::css::decode;
 
-/// The place behind some of the text, and how many bytes that is. Some steps take none, but change the place.
+/// The next context and the number of bytes consumed. A transition may consume no bytes.
 type Step = Result<(Context, usize), String>;
 
-/// Takes one step from a place.
+/// Computes one transition, including the ends of attribute values and special elements.
 pub(super) fn step(context: &Context, text: &[u8]) -> Step {
     if context.delimiter == Delimiter::None {
         return match special_end(context, text) {
@@ -22,7 +22,7 @@ pub(super) fn step(context: &Context, text: &[u8]) -> Step {
         return Err(format!("{} in unquoted attr: {}", shown(&[*bad]), shown(value)));
     }
     let Some(end) = end else {
-        // The browser resolves entities in the value before it reads the value as script, style or URL.
+        // Browsers decode entities in an attribute value before they parse it as script, style or URL.
         let unescaped = unescape(&String::from_utf8_lossy(text));
         let (mut context, mut rest) = (context.clone(), unescaped.as_bytes());
         while !rest.is_empty() {
@@ -38,7 +38,7 @@ pub(super) fn step(context: &Context, text: &[u8]) -> Step {
     Ok((Context { state: State::Tag, element, ..Context::default() }, end + quote))
 }
 
-/// Where the end tag of a script, style, title or text area begins.
+/// Finds the start of the end tag of a `script`, `style`, `title` or `textarea` element.
 fn special_end(context: &Context, text: &[u8]) -> Option<usize> {
     let name = context.element.name().as_bytes();
     let in_script = context.element == Element::Script;
@@ -53,7 +53,7 @@ fn special_end(context: &Context, text: &[u8]) -> Option<usize> {
     })
 }
 
-/// Follows the text by the rules of the current state, up to the next state.
+/// Scans text by the rules of the current state, up to the next state change.
 pub(super) fn transition(context: &Context, text: &[u8]) -> Step {
     let all = |context: Context| Ok((context, text.len()));
     let same = || all(context.clone());
@@ -203,7 +203,7 @@ fn name_end(text: &[u8], start: usize) -> Result<usize, String> {
     Ok(text.len())
 }
 
-/// What an attribute's value means to a browser.
+/// Classifies an attribute by how a browser interprets its value.
 pub(super) fn attribute_type(name: &str) -> Attribute {
     const URLS: [&str; 17] = [
         "action",
@@ -224,7 +224,7 @@ pub(super) fn attribute_type(name: &str) -> Attribute {
         "usemap",
         "xmlns",
     ];
-    // Known names that would look like something else by the rules for unknown ones.
+    // Known attributes that the heuristics for unknown names would misclassify.
     const PLAIN: [&str; 2] = ["srcdoc", "srclang"];
     let name = match (name.strip_prefix("data-"), name.split_once(':')) {
         (Some(rest), _) => rest,
@@ -274,7 +274,7 @@ fn in_style(context: &Context, text: &[u8]) -> (Context, usize) {
     (context.clone(), text.len())
 }
 
-/// Whether a style's text ends with the word `url`.
+/// Whether CSS text ends with the keyword `url`.
 fn ends_with_url(text: &[u8]) -> bool {
     let text = text.trim_ascii_end();
     let Some(start) = text.len().checked_sub(3) else { return false };
@@ -301,7 +301,8 @@ fn in_style_text(context: &Context, text: &[u8]) -> Step {
     Ok((in_url(context.clone(), decode(&String::from_utf8_lossy(text)).as_bytes()), text.len()))
 }
 
-/// Whether a script of this type is run, rather than holding data or templates.
+/// Whether a `script` element of this type contains JavaScript or JSON, as opposed to other data or
+/// templates.
 fn is_script_type(value: &str) -> bool {
     const OTHERS: [&str; 6] =
         ["", "module", "application/json", "application/ld+json", "text/jscript", "text/livescript"];
@@ -323,7 +324,7 @@ pub(super) fn find(text: &[u8], part: &[u8]) -> Option<usize> {
     text.windows(part.len()).position(|window| window == part)
 }
 
-/// Resolves the entities that matter for the end of a string, tag or URL.
+/// Decodes the entities that affect where a string, tag or URL ends.
 fn unescape(text: &str) -> String {
     let mut unescaped = String::with_capacity(text.len());
     let mut rest = text;

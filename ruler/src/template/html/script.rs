@@ -1,10 +1,10 @@
-//! Follows the text of scripts.
+//! Scans JavaScript text and computes the transitions between contexts.
 
 use super::context::{Context, Slash, State, shown};
 
 type Step = Result<(Context, usize), String>;
 
-/// Follows code up to a literal, a comment or a brace.
+/// Scans code up to the next literal, comment or brace.
 pub(super) fn in_script(context: &Context, text: &[u8]) -> Step {
     let mut context = context.clone();
     let Some(at) = text.iter().position(|byte| b"\"`'/{}<-#".contains(byte)) else {
@@ -47,7 +47,7 @@ pub(super) fn in_script(context: &Context, text: &[u8]) -> Step {
     Ok((context, at + length))
 }
 
-/// Counts braces within `${...}`; the last one leads back to the template literal.
+/// Counts braces inside `${...}`. The closing brace returns to the template literal.
 fn brace(context: &mut Context, byte: u8) {
     match (context.braces.last_mut(), byte) {
         (Some(0), b'}') => {
@@ -62,7 +62,7 @@ fn brace(context: &mut Context, byte: u8) {
     context.slash = Slash::Regex;
 }
 
-/// Follows a template literal to its end or to a `${`.
+/// Scans a template literal up to its end or the next `${`.
 pub(super) fn in_template(context: &Context, text: &[u8]) -> Step {
     let mut context = context.clone();
     let mut at = 0;
@@ -86,7 +86,7 @@ pub(super) fn in_template(context: &Context, text: &[u8]) -> Step {
     Ok((context, text.len()))
 }
 
-/// Follows a string or regular expression to its end.
+/// Scans a string or regular expression up to its end.
 pub(super) fn in_literal(context: &Context, text: &[u8]) -> Step {
     let end = match context.state {
         State::ScriptSingleQuoted => b'\'',
@@ -101,7 +101,8 @@ pub(super) fn in_literal(context: &Context, text: &[u8]) -> Step {
             b'\\' => at += 1,
             b'[' if end == b'/' => in_class = true,
             b']' if end == b'/' => in_class = false,
-            // `</script` in a regular expression is escaped in the output, so that it ends nothing.
+            // `</script` inside a regular expression is escaped in the output, so its slash does not end the
+            // literal.
             b'/' if end == b'/' && at > 0 && is_script_end(&text[at - 1..]) => at += 1,
             byte if byte == end && !in_class => {
                 let context = Context { state: State::Script, slash: Slash::Division, ..context.clone() };
@@ -125,7 +126,8 @@ fn unfinished(text: &[u8]) -> Step {
     Err(format!("unfinished escape sequence in JS string: {}", shown(text)))
 }
 
-/// The slash before a script's next text is a regular expression's first, unless a value stands before it.
+/// Determines the meaning of a slash after `text`: division if it follows a value, and otherwise the start of
+/// a regular expression.
 fn slash_after(text: &[u8], before: Slash) -> Slash {
     const WORDS: [&[u8]; 15] = [
         b"break",

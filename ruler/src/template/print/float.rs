@@ -1,10 +1,10 @@
-//! Floats as Go's `strconv.FormatFloat` writes them.
+//! Formats floats as Go's `strconv.FormatFloat` does.
 
-/// Digits behind the point beyond which all are zero: the smallest float has 1074.
+/// Maximum number of fraction digits that can be non-zero. The smallest float has 1074.
 const FRACTION_DIGITS_MAX: usize = 1074;
 
-/// Writes a number with a verb of `e`, `E`, `f`, `g`, `G`, `x` and `X`. Without a precision it takes the fewest digits
-/// that read back as the same number.
+/// Formats a number with one of the verbs `e`, `E`, `f`, `g`, `G`, `x` and `X`. Without a precision, it uses
+/// the fewest digits that round-trip.
 pub(in crate::template) fn format_float(value: f64, verb: char, precision: Option<usize>) -> String {
     if value.is_nan() {
         return "NaN".into();
@@ -24,19 +24,19 @@ pub(in crate::template) fn format_float(value: f64, verb: char, precision: Optio
     if verb.is_ascii_uppercase() { text.to_uppercase() } else { text }
 }
 
-/// Writes with at most the digits that can be other than zero, and adds the rest.
+/// Formats at most [`FRACTION_DIGITS_MAX`] digits with `write`, and pads the rest with zeros.
 fn fixed(digits: usize, write: impl Fn(usize) -> String) -> String {
     let written = digits.min(FRACTION_DIGITS_MAX);
     write(written) + &"0".repeat(digits - written)
 }
 
-/// Mantissa and exponent of Rust's form.
+/// Splits Rust's exponential notation into mantissa and exponent.
 fn split(text: &str) -> (&str, i32) {
     let (mantissa, exponent) = text.split_once('e').unwrap_or((text, "0"));
     (mantissa, exponent.parse().unwrap_or(0))
 }
 
-/// An exponent has a sign and at least two digits.
+/// Joins a mantissa and an exponent, which gets a sign and at least two digits.
 fn join(mantissa: &str, exponent: i32) -> String {
     let sign = if exponent < 0 { '-' } else { '+' };
     format!("{mantissa}e{sign}{:02}", exponent.abs())
@@ -65,12 +65,12 @@ fn general(value: f64, precision: Option<usize>) -> String {
     }
     let written = mantissa.bytes().filter(u8::is_ascii_digit).count();
     let fraction = i32::try_from(written).unwrap_or(i32::MAX) - 1 - exponent;
-    // The rounded number, since more digits of the value itself could show.
+    // Format the rounded number, because the original value could produce extra digits.
     let rounded: f64 = text.parse().unwrap_or(value);
     format!("{rounded:.*}", usize::try_from(fraction).unwrap_or(0))
 }
 
-/// `0x1.8p+01`: the mantissa in base 16, the exponent in base 2.
+/// Formats like `0x1.8p+01`: a hexadecimal mantissa and a binary exponent.
 fn hexadecimal(value: f64) -> String {
     let bits = value.to_bits();
     let sign = if value.is_sign_negative() { "-" } else { "" };
@@ -80,7 +80,7 @@ fn hexadecimal(value: f64) -> String {
     }
     let mut exponent = i32::try_from(exponent).unwrap_or(0) - 1023;
     if exponent == -1023 {
-        // A subnormal number: shift its first digit in front of the point.
+        // Normalise a subnormal number by shifting its first digit in front of the point.
         let shift = fraction.leading_zeros() - 11;
         fraction = (fraction << shift) & ((1 << 52) - 1);
         exponent = -1022 - i32::try_from(shift).unwrap_or(0);

@@ -1,13 +1,13 @@
-//! `Sprintf`: texts with verbs for values.
+//! Go's `Sprintf`: parses format strings and applies their verbs.
 
 use super::verbs::Flags;
 use super::{Buffer, Printer};
 use crate::template::value::{IntegerKind, Value};
 
-/// The largest width and precision.
+/// Maximum width and precision.
 const SIZE_MAX: usize = 1_000_000;
 
-/// Writes values by the verbs of a format. What is wrong with it stands in the text, as in Go.
+/// Formats values according to a format string. As in Go, format errors are embedded in the output.
 pub(in crate::template) fn sprintf(format: &str, values: &[Value]) -> Result<String, String> {
     let mut buffer = Buffer::default();
     let mut reader = Reader { rest: format, values, next: 0, reordered: false, is_good: true };
@@ -39,16 +39,16 @@ pub(in crate::template) fn sprintf(format: &str, values: &[Value]) -> Result<Str
 struct Reader<'a> {
     rest: &'a str,
     values: &'a [Value],
-    /// The value for the next verb.
+    /// The index of the value for the next verb.
     next: usize,
-    /// Whether an index such as `%[1]d` chose a value: then none is superfluous.
+    /// Whether an explicit index such as `%[1]d` was used, which disables the check for extra values.
     reordered: bool,
-    /// Whether the current verb's indexes are right.
+    /// Whether the indexes of the current verb are valid.
     is_good: bool,
 }
 
 impl Reader<'_> {
-    /// Reads one verb with its flags, behind the `%`, and writes its value.
+    /// Parses the flags and verb after a `%`, and writes the formatted value.
     fn verb(&mut self, buffer: &mut Buffer) {
         let mut flags = Flags::default();
         self.is_good = true;
@@ -124,7 +124,7 @@ impl Reader<'_> {
         Printer { buffer, plain: false }.value(value, &flags, 0);
     }
 
-    /// Reads an index such as `[2]`, if one is here.
+    /// Parses an argument index such as `[2]`, if there is one.
     fn index(&mut self) -> bool {
         let Some(inner) = self.rest.strip_prefix('[') else { return false };
         self.reordered = true;
@@ -141,7 +141,7 @@ impl Reader<'_> {
         index.is_some()
     }
 
-    /// Reads a width or precision.
+    /// Parses a width or precision.
     fn size(&mut self) -> Option<usize> {
         let digits = self.rest.bytes().take_while(u8::is_ascii_digit).count();
         let size = self.rest[..digits].parse().ok().filter(|size| *size <= SIZE_MAX);
@@ -149,7 +149,7 @@ impl Reader<'_> {
         size
     }
 
-    /// Takes a width or precision from the values.
+    /// Takes a width or precision from the next value, for `*`.
     fn size_value(&mut self) -> Option<i64> {
         let value = self.values.get(self.next)?;
         self.next += 1;

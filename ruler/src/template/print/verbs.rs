@@ -1,4 +1,5 @@
-//! What each verb makes of a text, a number or a truth value; `None` if it makes nothing of it.
+//! Applies `fmt` verbs to strings, numbers and booleans. Each function returns `None` if the verb does not
+//! apply to the type.
 
 use std::fmt::Write;
 
@@ -6,7 +7,7 @@ use saturn_promql::{is_printable, quote, quote_as};
 
 use super::float::format_float;
 
-/// What stands between `%` and the verb, and the verb.
+/// A verb with its flags, width and precision.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Flags {
     pub(super) verb: char,
@@ -17,9 +18,9 @@ pub(super) struct Flags {
     pub(super) sharp: bool,
     pub(super) space: bool,
     pub(super) zero: bool,
-    /// `%+v`: structs show the names of their fields.
+    /// `%+v`: prints the field names of structs.
     pub(super) plus_value: bool,
-    /// `%#v`: the value as Go's source would have it.
+    /// `%#v`: prints the value in Go syntax.
     pub(super) go_syntax: bool,
 }
 
@@ -39,7 +40,7 @@ impl Flags {
     };
 }
 
-/// Fills a text up to the width.
+/// Pads a string to the width.
 pub(super) fn pad(text: &str, flags: &Flags) -> String {
     let missing = flags.width.unwrap_or(0).saturating_sub(text.chars().count());
     if flags.minus {
@@ -49,7 +50,7 @@ pub(super) fn pad(text: &str, flags: &Flags) -> String {
     format!("{}{text}", fill.repeat(missing))
 }
 
-/// Fills with spaces, since the zeros are in the number already or make no sense.
+/// Pads with spaces, for values that already include their zeros or cannot be padded with zeros.
 fn pad_with_spaces(text: &str, flags: &Flags) -> String {
     pad(text, &Flags { zero: false, ..flags.clone() })
 }
@@ -76,7 +77,7 @@ pub(super) fn text(text: &str, flags: &Flags) -> Option<String> {
     }
 }
 
-/// The bytes of a text in base 16.
+/// Formats the bytes of a string as hexadecimal.
 fn hexadecimal(text: &str, flags: &Flags) -> String {
     let prefix = if flags.sharp { "0x" } else { "" };
     let length = flags.precision.map_or(text.len(), |precision| precision.min(text.len()));
@@ -142,7 +143,7 @@ fn character(code: i64) -> char {
     u32::try_from(code).ok().and_then(char::from_u32).unwrap_or(char::REPLACEMENT_CHARACTER)
 }
 
-/// `U+0041`, and with `#` the character as well.
+/// Formats like `U+0041`. The `#` flag appends the character itself.
 fn unicode(code: i64, flags: &Flags) -> String {
     let digits = flags.precision.unwrap_or(0).max(4);
     let shown = if flags.sharp { format!(" '{}'", character(code)) } else { String::new() };
@@ -162,7 +163,7 @@ pub(super) fn float(value: f64, flags: &Flags) -> Option<String> {
     };
     let sign = if sign.is_empty() && flags.space { " " } else { sign };
     if !value.is_finite() {
-        // Infinity always shows its sign.
+        // Infinity always has a sign.
         let sign = if value == f64::INFINITY && sign.is_empty() { "+" } else { sign };
         return Some(pad_with_spaces(&format!("{sign}{digits}"), flags));
     }

@@ -1,12 +1,12 @@
-//! Characters to tokens.
+//! The lexer for Go templates.
 //!
-//! Between actions there is text; within them there are words, and the space between them counts: `.a.b` is one
-//! operand, `.a .b` two.
+//! Outside actions, the input is literal text. Inside actions, whitespace is significant: `.a.b` is one
+//! operand, and `.a .b` is two.
 
-/// What a token is.
+/// The type of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The token's text is the error.
+    /// A lexing error. The token's text is the message.
     Error,
     Eof,
     Text,
@@ -14,7 +14,7 @@ pub(super) enum Kind {
     RightDelimiter,
     Space,
     Bool,
-    /// A sign that means nothing alone, such as the comma.
+    /// Punctuation that has no meaning on its own, such as a comma.
     Sign,
     Character,
     Number,
@@ -28,7 +28,7 @@ pub(super) enum Kind {
     Pipe,
     LeftParenthesis,
     RightParenthesis,
-    // From here on: words of the language.
+    // The remaining variants are keywords.
     Dot,
     Nil,
     Block,
@@ -52,7 +52,7 @@ pub(super) struct Token {
 }
 
 impl Token {
-    /// The token as errors name it.
+    /// Formats the token for error messages.
     pub(super) fn quoted(&self) -> String {
         match self.kind {
             Kind::Eof => "EOF".into(),
@@ -71,7 +71,7 @@ const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 pub(super) struct Lexer<'a> {
     input: &'a str,
     position: usize,
-    /// Where the current token starts, and on which line.
+    /// The offset at which the current token starts; `start_line` is its line.
     start: usize,
     start_line: usize,
     in_action: bool,
@@ -91,7 +91,7 @@ impl<'a> Lexer<'a> {
             Ok(kind) => self.take(kind),
             Err(text) => {
                 let token = Token { kind: Kind::Error, position: self.start, line: self.start_line, text };
-                // Nothing can follow an error.
+                // Lexing stops after an error.
                 (self.input, self.position, self.start, self.in_action) = ("", 0, 0, false);
                 token
             }
@@ -120,13 +120,13 @@ impl<'a> Lexer<'a> {
         token
     }
 
-    /// Begins a new token here.
+    /// Starts a new token at the current position.
     fn drop_taken(&mut self) {
         self.start_line += self.input[self.start..self.position].matches('\n').count();
         self.start = self.position;
     }
 
-    /// Text up to the next action, without the space that the action trims.
+    /// Lexes the text up to the next action, without any whitespace that the action trims.
     fn text(&mut self) -> Lexed {
         loop {
             let Some(length) = self.rest().find("{{") else {
@@ -156,7 +156,7 @@ impl<'a> Lexer<'a> {
         Kind::LeftDelimiter
     }
 
-    /// Skips a comment with its delimiters, if one is here.
+    /// Skips a comment and its delimiters, if one starts here.
     fn skip_comment(&mut self) -> Result<bool, String> {
         let inner = &self.rest()[2..];
         let marker = if trims_left(inner) { 2 } else { 0 };
@@ -177,14 +177,14 @@ impl<'a> Lexer<'a> {
         Ok(true)
     }
 
-    /// Whether the action ends here, perhaps with a marker that trims the text behind it.
+    /// Returns whether the action ends here, and whether it ends with a trim marker.
     fn at_end(&self) -> (bool, bool) {
         let trims = self.rest().strip_prefix(SPACE).is_some_and(|rest| rest.starts_with("-}}"));
         (trims || self.rest().starts_with("}}"), trims)
     }
 
     fn action(&mut self) -> Lexed {
-        // The marker behind `{{`, and the text that an earlier `-}}` trims, belong to no token.
+        // The trim marker after `{{`, and the text trimmed by an earlier `-}}`, are not part of any token.
         if self.input[..self.start].ends_with("{{") && trims_left(self.rest()) {
             self.position += 2;
             self.drop_taken();
@@ -248,13 +248,13 @@ impl<'a> Lexer<'a> {
         self.position += 2;
         self.in_action = false;
         if trims {
-            // The space that is trimmed goes with the delimiter.
+            // The trimmed whitespace is consumed with the delimiter.
             self.skip_while(|c| SPACE.contains(&c));
         }
         Ok(Kind::RightDelimiter)
     }
 
-    /// Space, but not the one that belongs to ` -}}`.
+    /// Lexes whitespace, except for the space that belongs to ` -}}`.
     fn space(&mut self) -> Kind {
         self.skip_while(|c| SPACE.contains(&c));
         if self.position - self.start > 1 && self.rest().starts_with("-}}") {
@@ -338,7 +338,7 @@ impl<'a> Lexer<'a> {
             self.accept("+-");
             self.skip_while(|c| c.is_ascii_digit() || c == '_');
         }
-        // Complex numbers, which Go knows, have no use here: their `i` is a character too many.
+        // Go's complex literals are not supported, so their `i` suffix is a syntax error.
         match self.peek() {
             Some(c) if is_alphanumeric(c) || "+-".contains(c) => {
                 self.position += c.len_utf8();
@@ -360,7 +360,7 @@ fn is_alphanumeric(c: char) -> bool {
     c == '_' || c.is_alphanumeric()
 }
 
-/// A character as Go's `%#U` writes it.
+/// Formats a character like Go's `%#U`.
 fn named(c: Option<char>) -> String {
     match c {
         None => "U+FFFFFFFFFFFFFFFF".into(),

@@ -1,8 +1,8 @@
-//! String, character and number literals, read as Go reads them.
+//! Parses string, character and number literals with Go's rules.
 
 use super::node::Number;
 
-/// Reads a string literal with its quotes.
+/// Parses a string literal, given with its quotes.
 pub(super) fn unquote(literal: &str) -> Result<String, String> {
     let invalid = || "invalid syntax".to_string();
     let inner = literal.get(1..literal.len().saturating_sub(1)).ok_or_else(invalid)?;
@@ -17,7 +17,7 @@ pub(super) fn unquote(literal: &str) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Reads one character or escape, adds its bytes, and returns what follows.
+/// Decodes one character or escape sequence into `bytes`, and returns the rest of the input.
 fn unquote_char<'a>(text: &'a str, quote: char, bytes: &mut Vec<u8>) -> Option<&'a str> {
     let mut chars = text.chars();
     let first = chars.next()?;
@@ -62,7 +62,7 @@ fn unquote_char<'a>(text: &'a str, quote: char, bytes: &mut Vec<u8>) -> Option<&
     Some(chars.as_str())
 }
 
-/// Reads a character constant, which is a number.
+/// Parses a character constant, which is a number.
 pub(super) fn character(literal: &str) -> Result<Number, String> {
     let mut bytes = Vec::new();
     let rest = literal.get(1..).and_then(|inner| unquote_char(inner, '\'', &mut bytes));
@@ -72,13 +72,13 @@ pub(super) fn character(literal: &str) -> Result<Number, String> {
     }
     let code = match std::str::from_utf8(&bytes) {
         Ok(text) => text.chars().next().map_or(0, u32::from),
-        // A single byte above 0x7f, by an escape.
+        // An escape for a single byte above 0x7f.
         Err(_) => bytes.first().copied().map_or(0, u32::from),
     };
     Ok(Number { text: literal.into(), integer: Some(i64::from(code)), float: f64::from(code) })
 }
 
-/// Reads a number, which may be several types at once.
+/// Parses a number, which may be valid as both an integer and a float.
 #[expect(clippy::cast_precision_loss, clippy::cast_possible_truncation, reason = "as Go converts constants")]
 pub(super) fn number(text: &str) -> Result<Number, String> {
     let number = |integer, float| Ok(Number { text: text.into(), integer, float });
@@ -97,7 +97,8 @@ pub(super) fn number(text: &str) -> Result<Number, String> {
     number((whole as f64 == value).then_some(whole), value)
 }
 
-/// Go's `ParseInt` with base 0: `0x`, `0o`, `0b`, `0` in front, and underscores between digits.
+/// Go's `ParseInt` with base 0: accepts the prefixes `0x`, `0o`, `0b` and `0`, and underscores between
+/// digits.
 fn integer(text: &str) -> Option<i128> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let lower = unsigned.to_ascii_lowercase();

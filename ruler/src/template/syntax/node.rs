@@ -1,18 +1,18 @@
-//! The tree of a template. `Display` writes nodes back as Go does, since errors quote them.
+//! The syntax tree of a template. `Display` formats nodes as Go does, because errors quote them.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// Where a template comes from.
+/// The source text of a template.
 #[derive(Debug)]
 pub(in crate::template) struct Source {
-    /// The name that errors give.
+    /// The name used in errors.
     pub(in crate::template) name: String,
     pub(in crate::template) text: String,
 }
 
 impl Source {
-    /// A position as errors give it: name, line from 1, byte in the line from 0.
+    /// Formats a position for errors: the name, the one-based line and the zero-based byte column.
     pub(in crate::template) fn location(&self, position: usize) -> String {
         let before = &self.text.as_bytes()[..position.min(self.text.len())];
         let line = 1 + before.iter().filter(|&&byte| byte == b'\n').count();
@@ -21,7 +21,7 @@ impl Source {
     }
 }
 
-/// A template that has a name.
+/// A named template.
 #[derive(Debug)]
 pub(in crate::template) struct Definition {
     pub(in crate::template) name: String,
@@ -30,7 +30,7 @@ pub(in crate::template) struct Definition {
 }
 
 impl Definition {
-    /// Whether there is nothing but white space: such a definition replaces no other.
+    /// Whether the template contains only whitespace. Such a template does not replace an existing one.
     pub(in crate::template) fn is_empty(&self) -> bool {
         self.nodes.iter().all(|node| matches!(node, Node::Text(text) if text.trim().is_empty()))
     }
@@ -46,7 +46,7 @@ pub(in crate::template) enum Node {
     Continue,
 }
 
-/// What a branch does with its pipeline's value.
+/// The keyword of a branch action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::template) enum Keyword {
     If,
@@ -74,14 +74,14 @@ pub(in crate::template) struct Branch {
 #[derive(Debug)]
 pub(in crate::template) struct Pipe {
     pub(in crate::template) position: usize,
-    /// The variables that the value goes to, with their `$`.
+    /// The names of the variables that receive the value, including the `$`.
     pub(in crate::template) variables: Vec<String>,
-    /// Whether the variables existed before.
+    /// Whether the variables are assigned (`=`) rather than declared (`:=`).
     pub(in crate::template) assigns: bool,
     pub(in crate::template) commands: Vec<Command>,
 }
 
-/// A function, method or value with its arguments; never without operands.
+/// A function, method or value with its arguments. It has at least one operand.
 #[derive(Debug)]
 pub(in crate::template) struct Command {
     pub(in crate::template) operands: Vec<Operand>,
@@ -105,15 +105,15 @@ pub(in crate::template) enum Term {
     },
     /// `.A.B`
     Field(Vec<String>),
-    /// `$x.A.B`: the variable with its `$`, then fields.
+    /// `$x.A.B`: the variable name including the `$`, followed by field names.
     Variable(Vec<String>),
     Function(String),
     Pipe(Pipe),
-    /// Fields of something in parentheses, or of a function's result.
+    /// Field accesses on a parenthesised pipeline or on a function's result.
     Chain(Box<Operand>, Vec<String>),
 }
 
-/// A number can stand for several types, until its use decides.
+/// An untyped number constant. Its use determines whether it is an integer or a float.
 #[derive(Debug)]
 pub(in crate::template) struct Number {
     pub(in crate::template) text: String,

@@ -1,7 +1,7 @@
-//! Tokens to trees.
+//! The parser for Go templates.
 //!
-//! Errors give the line of the token that was read last, which may lie behind the one that is wrong. So the parser
-//! looks ahead exactly as far as Go's does.
+//! Errors report the line of the last token that was read, which may come after the offending token. To
+//! report the same lines, the parser looks ahead exactly as far as Go's does.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::literal;
 use super::node::{Branch, Command, Definition, Keyword, Node, Operand, Pipe, Source, Term};
 use crate::template::limits::{NESTING_MAX, SOURCE_BYTES_MAX};
 
-/// Reads a text that may define further templates. The text itself comes first. Functions are checked here, so that
-/// a misspelt one is found before any data comes.
+/// Parses a template and the templates that it defines. The top-level template comes first in the result.
+/// Function names are checked here, so that a typo is found before the template is executed.
 pub(in crate::template) fn parse(
     name: &str,
     text: &str,
@@ -35,27 +35,28 @@ pub(in crate::template) fn parse(
     Ok(definitions)
 }
 
-/// What a text's own parser and those of the definitions in it share.
+/// State shared between the top-level parser and the parsers of nested definitions.
 struct Shared<'a> {
     lexer: Lexer<'a>,
     source: Arc<Source>,
     is_function: &'a dyn Fn(&str) -> bool,
     definitions: Vec<Definition>,
-    /// Actions and parentheses that are open.
+    /// The number of open actions and parentheses.
     depth: usize,
 }
 
 struct Parser<'s, 'a> {
     shared: &'s mut Shared<'a>,
-    /// The last token that was read, and those that were given back: the next one is the last.
+    /// The line of the last token read from the lexer.
     newest_line: usize,
+    /// Stack of tokens that were pushed back. The last one is returned next.
     returned: Vec<Token>,
     variables: Vec<String>,
     action_line: Option<usize>,
     ranges: usize,
 }
 
-/// What ended a list of nodes.
+/// The action that ended a list of nodes.
 enum Ending {
     End,
     Else,
@@ -107,7 +108,7 @@ impl<'s, 'a> Parser<'s, 'a> {
         kind
     }
 
-    /// Skips space, and looks at what comes.
+    /// Skips whitespace, and returns the kind and position of the next token without consuming it.
     fn peek_word(&mut self) -> (Kind, usize) {
         let token = self.next_word();
         let seen = (token.kind, token.position);
@@ -135,7 +136,7 @@ impl<'s, 'a> Parser<'s, 'a> {
         if token.kind == kind { Ok(token) } else { self.unexpected(&token, context) }
     }
 
-    /// Runs `parse` one level deeper, unless that is too deep.
+    /// Runs `parse` one nesting level deeper. Fails if that exceeds the limit.
     fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         if self.shared.depth == NESTING_MAX {
             return self.error(&format!("actions and parentheses nest more than {NESTING_MAX} deep"));
@@ -172,7 +173,7 @@ impl<'s, 'a> Parser<'s, 'a> {
         self.define(name, "define clause")
     }
 
-    /// Reads a definition's nodes to its end, and keeps it.
+    /// Parses the body of a definition up to its `end`, and stores the definition.
     fn define(&mut self, name: String, context: &str) -> Result<()> {
         let (nodes, ending) = self.nested(Self::list)?;
         if let Ending::Else = ending {
@@ -286,7 +287,7 @@ impl<'s, 'a> Parser<'s, 'a> {
         Ok(Branch { pipe, body, otherwise })
     }
 
-    /// A template's name, with its position.
+    /// Parses a template name, and returns it with its position.
     fn template_name(&mut self, context: &str) -> Result<(usize, String)> {
         let token = self.next_word();
         match token.kind {
@@ -354,7 +355,7 @@ impl<'s, 'a> Parser<'s, 'a> {
         Ok(pipe)
     }
 
-    /// The variables in front of `:=` or `=`.
+    /// Parses the variables before `:=` or `=`.
     fn declarations(&mut self, pipe: &mut Pipe, context: &str) -> Result<()> {
         while self.peek_word().0 == Kind::Variable {
             let variable = self.next();
@@ -363,7 +364,8 @@ impl<'s, 'a> Parser<'s, 'a> {
             let sign = if spaced { self.next_word() } else { behind.clone() };
             let comma = sign.kind == Kind::Sign && sign.text == ",";
             if !comma && !matches!(sign.kind, Kind::Assign | Kind::Declare) {
-                // It is a value. The space behind it separates it from its arguments.
+                // The variable is an operand. Push the whitespace back too, because it separates the operand
+                // from its arguments.
                 self.returned.push(sign);
                 if spaced {
                     self.returned.push(behind);

@@ -1,11 +1,12 @@
-//! Go's layouts, which show how the reference time `Mon Jan 2 15:04:05 MST 2006` would look.
+//! Formats and parses times with Go layouts, which are written as the reference time
+//! `Mon Jan 2 15:04:05 MST 2006`.
 
 use jiff::civil::Date;
 use jiff::tz::{Offset, TimeZone};
 
 use super::{MONTHS, Time, WEEKDAYS};
 
-/// A part of a layout that stands for a part of the time.
+/// A placeholder in a layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     LongMonth,
@@ -31,20 +32,21 @@ enum Part {
     UpperHalf,
     LowerHalf,
     ZoneName,
-    /// An offset: whether UTC is `Z`, with colons, and how many of hours, minutes and seconds.
+    /// A zone offset. `z` prints UTC as `Z`, `colons` adds separators, and `fields` selects how many of
+    /// hours, minutes and seconds appear.
     Offset {
         z: bool,
         colons: bool,
         fields: u8,
     },
-    /// A fraction of a second: how many digits, and whether zeros at the end are left out.
+    /// Fractional seconds, with the number of digits and whether trailing zeros are omitted.
     Fraction {
         digits: usize,
         trims: bool,
     },
 }
 
-/// The parts by how they look. Of two that fit, the first counts.
+/// The placeholders and their spelling. The first match wins.
 const PARTS: [(&str, Part); 33] = [
     ("January", Part::LongMonth),
     ("Jan", Part::Month),
@@ -81,7 +83,7 @@ const PARTS: [(&str, Part); 33] = [
     ("Z07", Part::Offset { z: true, colons: false, fields: 1 }),
 ];
 
-/// The part that a layout begins with, and its length.
+/// Returns the placeholder at the start of `layout`, and its length.
 fn part_at(layout: &str) -> Option<(Part, usize)> {
     if let Some(fraction) = layout.strip_prefix(['.', ',']) {
         let digit = fraction.chars().next().filter(|c| ['0', '9'].contains(c))?;
@@ -94,7 +96,7 @@ fn part_at(layout: &str) -> Option<(Part, usize)> {
         let Some(rest) = layout.strip_prefix(text) else { return false };
         match part {
             Part::Month | Part::Weekday => !rest.starts_with(|c: char| c.is_ascii_lowercase()),
-            // `_2006` is a year behind an underscore.
+            // `_2006` is an underscore followed by the year.
             Part::SpacedDay => !rest.starts_with("006"),
             _ => true,
         }
@@ -102,7 +104,7 @@ fn part_at(layout: &str) -> Option<(Part, usize)> {
     Some((*part, text.len()))
 }
 
-/// Splits a layout at its first part: the text before it, the part with its text, and what follows.
+/// Splits a layout at its first placeholder: the prefix, the placeholder with its spelling, and the suffix.
 fn next_part(layout: &str) -> (&str, Option<(Part, &str)>, &str) {
     for (at, _) in layout.char_indices() {
         if let Some((part, length)) = part_at(&layout[at..]) {
@@ -167,7 +169,7 @@ fn format_part(time: &Time, part: Part, shown: &str) -> String {
     }
 }
 
-/// An offset as `shown`, such as `-07:00` or `Z0700`.
+/// Formats an offset like `pattern`, such as `-07:00` or `Z0700`.
 pub(super) fn format_offset(seconds: i32, shown: &str) -> String {
     if seconds == 0 && shown.starts_with('Z') {
         return "Z".into();
@@ -187,7 +189,7 @@ pub(super) fn format_offset(seconds: i32, shown: &str) -> String {
     text
 }
 
-/// What a text has told of a time.
+/// The components of a time that have been parsed so far.
 #[derive(Default)]
 struct Read {
     year: i64,
@@ -198,12 +200,12 @@ struct Read {
     minute: i64,
     second: i64,
     nanosecond: i64,
-    /// The half of the day, if it is said: whether it is the second.
+    /// Whether the time is PM, if the input says AM or PM.
     afternoon: Option<bool>,
     offset: Option<i32>,
 }
 
-/// Why a part cannot be read.
+/// An error from parsing one placeholder.
 enum Problem {
     Form,
     Range(&'static str),
@@ -234,7 +236,7 @@ pub(super) fn parse(layout: &str, text: &str) -> Result<Time, String> {
     read.time().ok_or_else(|| format!("parsing time {text:?}: day out of range"))
 }
 
-/// Skips the text between parts; any space fits any other.
+/// Skips the literal text between placeholders. Any run of spaces matches any other.
 fn skip<'a>(mut text: &'a str, between: &str) -> Result<&'a str, &'a str> {
     let mut expected = between;
     while let Some(c) = expected.chars().next() {
@@ -251,7 +253,7 @@ fn skip<'a>(mut text: &'a str, between: &str) -> Result<&'a str, &'a str> {
     Ok(text)
 }
 
-/// Takes a number of at most `most` digits, and all of them if `fixed`.
+/// Consumes a number of at most `digits_max` digits, or of exactly that many if `fixed`.
 fn take_number(text: &mut &str, most: usize, fixed: bool) -> Result<i64, Problem> {
     let digits = text.bytes().take(most).take_while(u8::is_ascii_digit).count();
     if digits == 0 || (fixed && digits < most) {
@@ -262,7 +264,7 @@ fn take_number(text: &mut &str, most: usize, fixed: bool) -> Result<i64, Problem
     Ok(number)
 }
 
-/// Takes one of several names, in any case.
+/// Consumes one of `names`, ignoring case.
 fn take_name(text: &mut &str, names: &[&str], length: Option<usize>) -> Result<i64, Problem> {
     for (index, name) in (0..).zip(names) {
         let name = &name[..length.unwrap_or(name.len())];
@@ -274,7 +276,7 @@ fn take_name(text: &mut &str, names: &[&str], length: Option<usize>) -> Result<i
     Err(Problem::Form)
 }
 
-/// Takes a fraction of a second with the sign before it.
+/// Consumes fractional seconds, including the leading separator.
 fn take_fraction(text: &mut &str, digits: Option<usize>) -> Result<i64, Problem> {
     let fraction = text.strip_prefix(['.', ',']).ok_or(Problem::Form)?;
     let found = fraction.bytes().take_while(u8::is_ascii_digit).count();
@@ -330,7 +332,7 @@ impl Read {
             Part::Second | Part::TwoDigitSecond => {
                 let second = take_number(text, 2, part == Part::TwoDigitSecond)?;
                 self.second = within(second, 0..=59, "second")?;
-                // A fraction may follow although the layout shows none.
+                // A fraction may follow even if the layout has none.
                 let shown = matches!(part_at(behind), Some((Part::Fraction { .. }, _)));
                 if !shown && let Ok(nanosecond) = take_fraction(text, None) {
                     self.nanosecond = nanosecond;
@@ -348,7 +350,7 @@ impl Read {
                 *text = &text[2..];
             }
             Part::ZoneName => {
-                // Go knows no other zone by its short name alone: it takes it for UTC.
+                // As in Go, a zone abbreviation alone is treated as UTC.
                 let letters = text.bytes().take(5).take_while(u8::is_ascii_uppercase).count();
                 if letters < 3 {
                     return Err(Problem::Form);

@@ -1,4 +1,4 @@
-//! Recorded requests and answers of API v2.
+//! Replays recorded requests to API v2 and compares the responses.
 
 use saturn_model::TimestampMs;
 use saturn_ruler::alertmanager::api::{self, Reply, Written};
@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 
 use super::timeline::{Node, Server, at, feed};
 
-/// When the requests were made, in seconds of the recorded timeline.
+/// The time of the requests, in seconds since the start of the recording.
 const ASKED_AT: f64 = 10.02;
 
-/// The time of the recording's beginning, behind which requests state their times.
+/// The start of the recording. The timestamps in the requests are shifted relative to it.
 const RECORDED_START: &str = "2026-12-17T13:33:27.115Z";
 
-/// A time of the recording as one of the simulation.
+/// Converts a timestamp of the recording to simulated time.
 fn moved(text: &str) -> Option<String> {
     let time: jiff::Timestamp = text.parse().ok()?;
     let start: jiff::Timestamp = RECORDED_START.parse().expect("a time");
@@ -21,7 +21,7 @@ fn moved(text: &str) -> Option<String> {
     Some(jiff::Timestamp::from_millisecond(moved).expect("in range").to_string())
 }
 
-/// Replaces times, and the ids of silences by those that the simulation gave.
+/// Replaces timestamps, and maps recorded silence ids to those of the simulation.
 fn translate(value: &Value, ids: &[(String, String)], time: &dyn Fn(&str) -> Option<String>) -> Value {
     match value {
         Value::String(text) => {
@@ -77,7 +77,7 @@ fn conformance_answers() {
     server.run(at(ASKED_AT), |_, _| Outcome::Delivered { receipt: None });
     let calls = calls.as_array().expect("a list");
     let (mut ids, mut failures) = (Vec::new(), Vec::new());
-    // The silence of the timeline has an id that the recording knows.
+    // The recording refers to the timeline's silence by its recorded id.
     ids.push(("042256fa-0382-42d3-83a7-4fbb77301750".to_owned(), "s1".to_owned()));
     for (place, call) in calls.iter().enumerate() {
         let now = TimestampMs(at(ASKED_AT).0 + i64::try_from(place).expect("few"));

@@ -1,4 +1,4 @@
-//! Configurations, routes and time intervals.
+//! Conformance tests for Alertmanager configurations, routes and time intervals.
 
 use jiff::Timestamp;
 use saturn_model::TimestampMs;
@@ -21,7 +21,7 @@ fn conformance_configs() {
     super::finish(&failures, cases.len(), 29);
 }
 
-/// A duration as Go prints it.
+/// Formats a duration as Go does.
 fn go_duration(milliseconds: i64) -> String {
     let seconds = milliseconds / 1000;
     match (seconds / 3600, seconds / 60 % 60, seconds % 60) {

@@ -1,4 +1,4 @@
-//! Matchers in the three ways of reading them.
+//! Conformance tests for the three matcher parsing modes.
 
 use saturn_ruler::alertmanager::matchers::{Syntax, parse_matchers};
 use serde_json::{Value, json};

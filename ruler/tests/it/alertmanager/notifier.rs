@@ -1,4 +1,4 @@
-//! What Saturn's notifier does beyond Alertmanager, and what it does when nodes die.
+//! Tests of the notifier's extensions to Alertmanager and of its behaviour during failovers.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ fn server(config: &str) -> Server {
     Server::new(config, NotifierSettings::default(), Node::Lives)
 }
 
-/// Lets time pass; what was delivered, as seconds and reasons.
+/// Advances the clock and returns the deliveries as pairs of seconds and reason.
 fn run(server: &mut Server, until: f64) -> Vec<(i64, &'static str)> {
     let mut seen = Vec::new();
     server.run(at(until), |now, delivery| {

@@ -1,4 +1,4 @@
-//! Recorded requests and mails of one group that fires and ends.
+//! Compares rendered requests and emails with recordings of one group that fires and resolves.
 
 use saturn_model::TimestampMs;
 use saturn_ruler::alertmanager::matchers::LabelSet;
@@ -31,7 +31,7 @@ fn alert(instance: &str, summary: &str, starts_at: &str) -> PostedAlert {
     }
 }
 
-/// Cuts times to milliseconds: Saturn keeps no more.
+/// Truncates timestamps to milliseconds, which is Saturn's precision.
 fn cut_times(value: &Value) -> Value {
     match value {
         Value::String(text) => match text.parse::<jiff::Timestamp>() {
@@ -58,7 +58,7 @@ fn compare_request(case: &Value, request: &HttpRequest) -> Option<String> {
     (!same || body != want).then(|| format!("{url}\n got {body}\nwant {want}"))
 }
 
-/// Headers in order, and the parts of the body, without what is different in each mail.
+/// Returns the sorted headers and the body parts of an email, without the values that differ in each email.
 fn parts(message: &str) -> (Vec<String>, Vec<String>) {
     let (head, body) = message.split_once("\r\n\r\n").expect("headers and a body");
     let boundary =

@@ -1,4 +1,4 @@
-//! What tenants post.
+//! Tests of the validation of tenants' configuration uploads.
 
 use saturn_model::TimestampMs;
 use saturn_ruler::alertmanager::tenant::TenantConfig;

@@ -1,4 +1,4 @@
-//! A recorded hour of notifications, on a simulated clock.
+//! Replays a recorded hour of notifications on a simulated clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,17 +10,17 @@ use saturn_ruler::alertmanager::notifier::{Notifier, NotifierSettings, Outcome, 
 use saturn_ruler::alertmanager::state::{Change, Delivery, Record, State};
 use serde_json::{Value, json};
 
-/// The time at which a simulation begins.
+/// The start time of a simulation.
 const START_MS: i64 = 1_700_000_000_000;
 
-/// Whether the notifier is thrown away after each step and built anew from its saved rows.
+/// Whether the notifier is rebuilt from its stored records after each step.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Node {
     Lives,
     DiesAfterEachStep,
 }
 
-/// A server in miniature: it commits, applies and sends.
+/// A minimal server that commits changes, applies them and sends deliveries.
 pub(super) struct Server {
     pub(super) notifier: Notifier,
     config: Arc<Config>,
@@ -35,7 +35,7 @@ impl Server {
         Self { notifier, config, settings, node }
     }
 
-    /// Commits changes: they survive as text, as in a replicated log.
+    /// Commits changes, passing them through JSON as a replicated log would.
     pub(super) fn commit(&mut self, changes: Vec<Change>) {
         let log = serde_json::to_string(&changes).expect("changes can be written");
         self.notifier.apply(serde_json::from_str::<Vec<Change>>(&log).expect("changes can be read"));
@@ -44,7 +44,7 @@ impl Server {
         }
     }
 
-    /// Another node takes over with nothing but the committed rows.
+    /// Simulates a failover: rebuilds the notifier from the committed records alone.
     pub(super) fn restart(&mut self) {
         let rows: Vec<&Record> = self.notifier.state().rows().collect();
         let saved = serde_json::to_string(&rows).expect("rows can be written");
@@ -52,7 +52,7 @@ impl Server {
         self.notifier = Notifier::new(Arc::clone(&self.config), self.settings.clone(), state);
     }
 
-    /// Lets time pass until `end`, and answers each delivery with `answer`.
+    /// Advances the clock to `end`, and takes the outcome of each delivery from `respond`.
     pub(super) fn run(
         &mut self,
         end: TimestampMs,
@@ -75,7 +75,7 @@ pub(super) fn at(seconds: f64) -> TimestampMs {
     TimestampMs(START_MS + (seconds * 1000.0).round() as i64)
 }
 
-/// The part of the receiver's address behind the host.
+/// The path of the receiver's URL.
 fn path(server: &Server, delivery: &Delivery) -> String {
     let integration = server.config.receiver(&delivery.target.receiver).expect("known").integrations.iter();
     let webhook = integration.filter(|integration| integration.channel.kind() == delivery.target.kind);
@@ -88,7 +88,7 @@ fn path(server: &Server, delivery: &Delivery) -> String {
     }
 }
 
-/// What a receiver at `/fail/500/4` answers: 500 four times, then 200.
+/// The status that a mock receiver returns. `/fail/500/4` returns 500 four times, and then 200.
 fn status(path: &str, calls: usize) -> u16 {
     let parts: Vec<&str> = path.split('/').collect();
     match parts.as_slice() {
@@ -109,7 +109,7 @@ fn seen(delivery: &Delivery) -> (Value, Value, Value) {
     (json!(state(all_resolved)), json!(report.reason.as_str()), json!(alerts))
 }
 
-/// Passes an event of the recording to the notifier.
+/// Feeds a recorded event to the notifier.
 pub(super) fn feed(server: &mut Server, event: &Value) {
     let now = at(event["t"].as_f64().expect("a time"));
     let labels = |value: &Value| serde_json::from_value::<LabelSet>(value.clone()).expect("labels");
@@ -179,7 +179,7 @@ fn compare(events: &[Value], mut sent: Vec<Sent>) {
         let time = at(event["t"].as_f64().expect("a time"));
         let want = (event["status"].clone(), event["reason"].clone(), event["alerts"].clone());
         let found = sent.iter().position(|(at, path, status, attempts, seen)| {
-            // Pauses before repeats are random: only their order counts.
+            // Retry backoffs are random, so only the order of retries is compared.
             let in_time = *attempts > 0 || (at.0 - time.0).abs() <= 100;
             in_time && event["out"] == **path && event["answered"] == *status && *seen == want
         });

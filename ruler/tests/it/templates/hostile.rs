@@ -1,4 +1,4 @@
-//! Templates that nobody means well with end with an error, soon, and within a small stack.
+//! Tests that malicious templates fail quickly with an error, within a small stack.
 
 use std::sync::LazyLock;
 
@@ -17,11 +17,11 @@ fn data() -> Data {
     }
 }
 
-/// The templates of receivers without files of their own.
+/// The default notification templates, without tenant files.
 static DEFAULTS: LazyLock<NotificationTemplates> =
     LazyLock::new(|| NotificationTemplates::new([]).expect("the defaults can be read"));
 
-/// Expands a text in every way there is, and returns the results.
+/// Expands a template as notification text, notification HTML and rule template, and returns the results.
 fn expand(text: &str) -> [Result<String, String>; 3] {
     let rules = RuleTemplates {
         external_labels: &Labels::empty(),
@@ -37,7 +37,7 @@ fn expand(text: &str) -> [Result<String, String>; 3] {
     .map(|result| result.map_err(|error| error.to_string()))
 }
 
-/// Runs a test within the stack of a small thread.
+/// Runs a test on a thread with a small stack.
 #[expect(clippy::disallowed_methods, reason = "only a thread of its own has a stack of known size")]
 fn with_small_stack(test: impl FnOnce() + Send + 'static) {
     let thread = std::thread::Builder::new().stack_size(1 << 20).spawn(test).expect("a thread can start");
@@ -107,7 +107,7 @@ fn queries_are_counted() {
     assert!(rule.expect_err("too many").ends_with("the template runs more than 100 queries"));
 }
 
-/// Parts of templates that fit together often enough to get far.
+/// Template fragments whose random combinations often get deep into the parser and executor.
 const PARTS: &[&str] = &[
     "{{",
     "}}",
@@ -224,15 +224,15 @@ const PARTS: &[&str] = &[
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever a template says, it gives a text or an error.
+    /// Any template produces output or an error, and never panics.
     #[test]
     fn no_template_panics(parts in prop::collection::vec(prop::sample::select(PARTS), 0..30)) {
         let _ = expand(&parts.concat());
-        // As one action, it gets past the parser more often.
+        // Wrapped in a single action, the input parses more often.
         let _ = expand(&format!("{{{{ {} }}}}", parts.join(" ")));
     }
 
-    /// Functions get any values, in any number.
+    /// Functions must not panic for any number or type of arguments.
     #[test]
     fn no_call_panics(
         function in prop::sample::select(PARTS),

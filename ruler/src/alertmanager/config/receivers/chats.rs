@@ -1,19 +1,19 @@
-//! Microsoft Teams, Telegram and Discord.
+//! Receiver settings for Microsoft Teams, Telegram and Discord.
 
 use super::super::common::Credential;
 use super::super::global::Global;
 use super::{Channel, Decoder, Key, Node, Shared, check_webhook, or_text};
 
-/// A channel of Microsoft Teams behind a connector.
+/// Settings for Microsoft Teams with a connector (`msteams_configs`).
 #[derive(Clone, Debug)]
 pub struct Teams {
-    /// The address of the connector.
+    /// The connector URL.
     pub webhook_url: Credential,
-    /// The title.
+    /// The message title.
     pub title: String,
-    /// A summary for lists of messages.
+    /// The summary shown in message lists.
     pub summary: String,
-    /// The text.
+    /// The message body.
     pub text: String,
 }
 
@@ -43,14 +43,14 @@ impl Teams {
     }
 }
 
-/// A channel of Microsoft Teams behind a workflow.
+/// Settings for Microsoft Teams with a workflow (`msteamsv2_configs`).
 #[derive(Clone, Debug)]
 pub struct TeamsV2 {
-    /// The address of the workflow.
+    /// The workflow URL.
     pub webhook_url: Credential,
-    /// The title.
+    /// The message title.
     pub title: String,
-    /// The text.
+    /// The message body.
     pub text: String,
 }
 
@@ -78,24 +78,24 @@ impl TeamsV2 {
     }
 }
 
-/// A chat of Telegram.
+/// Settings for Telegram (`telegram_configs`).
 #[derive(Clone, Debug)]
 pub struct Telegram {
-    /// The address of the API; no template.
+    /// The API URL. Not a template.
     pub api_url: String,
-    /// The token of the bot.
+    /// The bot token.
     pub bot_token: Credential,
-    /// The number of the chat.
+    /// The chat ID.
     pub chat_id: i64,
-    /// The number of a thread in it; 0 for none.
+    /// The ID of a thread in the chat; 0 for none.
     pub message_thread_id: i64,
-    /// The text.
+    /// The message body.
     pub message: String,
-    /// Whether it arrives without a sound.
+    /// Whether the message is delivered silently.
     pub disable_notifications: bool,
-    /// `HTML`, `Markdown`, `MarkdownV2` or nothing.
+    /// `HTML`, `Markdown`, `MarkdownV2` or empty.
     pub parse_mode: String,
-    /// Longest time for a request; 0 for as long as the notification may take.
+    /// Request timeout; 0 means that only the notification's deadline applies.
     pub timeout_ms: i64,
 }
 
@@ -159,20 +159,20 @@ impl Telegram {
     }
 }
 
-/// A channel of Discord.
+/// Settings for Discord (`discord_configs`).
 #[derive(Clone, Debug)]
 pub struct Discord {
-    /// The address of the webhook.
+    /// The webhook URL.
     pub webhook_url: Credential,
-    /// A text outside of the frame.
+    /// Message content outside the embed.
     pub content: String,
-    /// The title.
+    /// The embed title.
     pub title: String,
-    /// The text.
+    /// The embed description.
     pub message: String,
-    /// The name of the sender; no template.
+    /// The sender's display name. Not a template.
     pub username: String,
-    /// The sender's picture; no template.
+    /// The URL of the sender's avatar. Not a template.
     pub avatar_url: String,
 }
 

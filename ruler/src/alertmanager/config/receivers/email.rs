@@ -1,4 +1,4 @@
-//! Mail.
+//! Receiver settings for email.
 
 use std::collections::BTreeMap;
 
@@ -8,47 +8,47 @@ use super::super::common::{Credential, Tls};
 use super::super::global::{Global, host_port};
 use super::{Channel, Decoder, Key, Node, Shared, or_text};
 
-/// Somebody who gets mails.
+/// Settings for email (`email_configs`).
 #[derive(Clone, Debug)]
 pub struct Email {
-    /// The addresses, separated by commas.
+    /// The recipient addresses, separated by commas.
     pub to: String,
-    /// The sender.
+    /// The sender address.
     pub from: String,
-    /// The name that we give to the mail server; no template.
+    /// The host name sent in the SMTP greeting. Not a template.
     pub hello: String,
-    /// The mail server, as `host:port`; no template.
+    /// The SMTP server, as `host:port`. Not a template.
     pub smarthost: String,
-    /// The user; no template.
+    /// The SMTP user name. Not a template.
     pub auth_username: String,
-    /// Their password.
+    /// The SMTP password.
     pub auth_password: Credential,
     /// The secret for CRAM-MD5.
     pub auth_secret: Credential,
-    /// Who is meant, if not the user; no template.
+    /// The authorization identity, if it differs from the user name. Not a template.
     pub auth_identity: String,
-    /// More headers, with their names as MIME has them.
+    /// Additional headers, with names in canonical MIME form.
     pub headers: BTreeMap<String, String>,
     /// The body as HTML.
     pub html: String,
     /// The body as plain text.
     pub text: String,
-    /// Whether mails may only leave encrypted; none until the default comes.
+    /// Whether TLS is required; `None` until the global default is applied.
     pub require_tls: Option<bool>,
-    /// Whether the connection begins with TLS; none: port 465 does.
+    /// Whether to use implicit TLS. If `None`, only port 465 uses it.
     pub force_implicit_tls: Option<bool>,
     /// TLS settings.
     pub tls: Option<Tls>,
-    /// Whether all mails of a group are one thread, and whether each day begins a new one.
+    /// How the emails of a group are threaded; `None` disables threading.
     pub threading: Option<Threading>,
 }
 
-/// What makes one thread of mails.
+/// The scope of an email thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threading {
-    /// A group.
+    /// One thread per group.
     Group,
-    /// A group on one day.
+    /// One thread per group and day.
     Daily,
 }
 
@@ -169,7 +169,7 @@ impl Email {
     }
 }
 
-/// A header's name as MIME writes it: `x-team` becomes `X-Team`.
+/// Returns the canonical MIME form of a header name: `x-team` becomes `X-Team`.
 fn canonical(name: &str) -> String {
     let part = |part: &str| {
         let mut chars = part.chars();

@@ -1,4 +1,4 @@
-//! PagerDuty and Opsgenie: services that keep an incident open until it is resolved.
+//! Receiver settings for PagerDuty and Opsgenie, which keep an incident open until it is resolved.
 
 use std::collections::BTreeMap;
 
@@ -6,38 +6,38 @@ use super::super::common::Credential;
 use super::super::global::Global;
 use super::{Channel, Decoder, Key, Node, Shared, or_text};
 
-/// A service of PagerDuty.
+/// Settings for PagerDuty (`pagerduty_configs`).
 #[derive(Clone, Debug)]
 pub struct PagerDuty {
-    /// The key of the first events API.
+    /// The integration key for the Events API v1.
     pub service_key: Credential,
-    /// The key of the second.
+    /// The integration key for the Events API v2.
     pub routing_key: Credential,
-    /// Its address; no template.
+    /// The URL of the Events API v2. Not a template.
     pub url: String,
-    /// Who reports.
+    /// The name of the monitoring client.
     pub client: String,
-    /// Where the reporter can be seen.
+    /// A link back to the monitoring client.
     pub client_url: String,
     /// The title of the incident.
     pub description: String,
-    /// More about the incident; the texts in it are templates.
+    /// Custom details of the incident. The strings in it are templates.
     pub details: serde_json::Map<String, serde_json::Value>,
-    /// Pictures: source, text and link.
+    /// Images, each as source, alternative text and link.
     pub images: Vec<[String; 3]>,
-    /// Links: address and text.
+    /// Links, each as URL and text.
     pub links: Vec<[String; 2]>,
-    /// What is broken.
+    /// The affected system.
     pub source: String,
-    /// How bad it is.
+    /// The severity of the incident.
     pub severity: String,
-    /// The kind of the event.
+    /// The class of the event.
     pub class: String,
-    /// The part that is broken.
+    /// The affected component.
     pub component: String,
-    /// A group of parts.
+    /// The logical group of the component.
     pub group: String,
-    /// Longest time for a request; 0 for as long as the notification may take.
+    /// Request timeout; 0 means that only the notification's deadline applies.
     pub timeout_ms: i64,
 }
 
@@ -63,7 +63,7 @@ impl Default for PagerDuty {
     }
 }
 
-/// Details that every incident has unless the configuration says otherwise.
+/// Default details of every incident. The configuration can override them.
 const DETAILS: [(&str, &str); 4] = [
     ("firing", "{{ .Alerts.Firing | toJson }}"),
     ("resolved", "{{ .Alerts.Resolved | toJson }}"),
@@ -128,7 +128,7 @@ impl PagerDuty {
     }
 }
 
-/// Reads a map with these keys, each a text.
+/// Decodes a map with the given keys and string values.
 fn texts<const N: usize>(
     decoder: &mut Decoder,
     node: &Node,
@@ -146,47 +146,47 @@ fn texts<const N: usize>(
     Ok(values)
 }
 
-/// A team's Opsgenie.
+/// Settings for Opsgenie (`opsgenie_configs`).
 #[derive(Clone, Debug)]
 pub struct Opsgenie {
-    /// The key of its API.
+    /// The API key.
     pub api_key: Credential,
-    /// Its address, with a slash at the end; no template.
+    /// The API URL, with a trailing slash. Not a template.
     pub api_url: String,
     /// The title of the alert.
     pub message: String,
-    /// The text of it.
+    /// The description of the alert.
     pub description: String,
-    /// Who reports.
+    /// The source of the alert.
     pub source: String,
-    /// More about the alert.
+    /// Additional properties of the alert.
     pub details: BTreeMap<String, String>,
-    /// What is broken.
+    /// The affected entity.
     pub entity: String,
-    /// Who should see to it.
+    /// The responders to notify.
     pub responders: Vec<Responder>,
-    /// What can be done, separated by commas.
+    /// The available actions, separated by commas.
     pub actions: String,
     /// Tags, separated by commas.
     pub tags: String,
-    /// A note.
+    /// A note to add to the alert.
     pub note: String,
     /// `P1` to `P5`.
     pub priority: String,
-    /// Whether title and text of an open alert follow later notifications.
+    /// Whether later notifications update the title and description of an open alert.
     pub update_alerts: bool,
 }
 
-/// Somebody who should see to an alert.
+/// An Opsgenie responder.
 #[derive(Clone, Debug, Default)]
 pub struct Responder {
-    /// Their id.
+    /// The responder's ID.
     pub id: String,
-    /// Their name.
+    /// The responder's name.
     pub name: String,
-    /// Their user name.
+    /// The responder's user name.
     pub username: String,
-    /// What they are: `team`, `teams`, `user`, `escalation` or `schedule`.
+    /// The responder type: `team`, `teams`, `user`, `escalation` or `schedule`.
     pub kind: String,
 }
 

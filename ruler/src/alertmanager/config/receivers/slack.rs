@@ -1,70 +1,70 @@
-//! Slack.
+//! Receiver settings for Slack.
 
 use super::super::common::{Credential, HttpClient, Secret};
 use super::super::global::Global;
 use super::{Channel, Decoder, Key, Node, Shared, or_text};
 
-/// Where messages can be changed later.
+/// The Slack endpoint whose messages can be updated later.
 const POST_MESSAGE_URL: &str = "https://slack.com/api/chat.postMessage";
 
-/// A channel or person in Slack.
+/// Settings for Slack (`slack_configs`).
 #[derive(Clone, Debug)]
 pub struct Slack {
-    /// The webhook.
+    /// The webhook URL.
     pub api_url: Credential,
     /// The token of an app, instead of a webhook.
     pub app_token: Credential,
-    /// Where the app posts; no template.
+    /// The URL that the app posts to. Not a template.
     pub app_url: String,
-    /// The channel.
+    /// The channel or user to notify.
     pub channel: String,
-    /// The name of the sender.
+    /// The sender's display name.
     pub username: String,
-    /// The colour beside the message.
+    /// The colour of the attachment's border.
     pub color: String,
-    /// The title.
+    /// The attachment title.
     pub title: String,
-    /// Where the title leads.
+    /// The URL that the title links to.
     pub title_link: String,
-    /// A text above the title.
+    /// Text above the title.
     pub pretext: String,
-    /// The text below it.
+    /// The attachment body.
     pub text: String,
-    /// A text outside of the attachment.
+    /// Message text outside the attachment.
     pub message_text: String,
-    /// Small tables in the message.
+    /// Fields, shown as a table in the attachment.
     pub fields: Vec<SlackField>,
-    /// Whether fields stand side by side unless they say otherwise.
+    /// Default for [`SlackField::short`].
     pub short_fields: bool,
-    /// The last line.
+    /// The attachment footer.
     pub footer: String,
-    /// What clients show that cannot show the message.
+    /// Plain text for clients that cannot display the attachment.
     pub fallback: String,
-    /// What identifies the message to an app.
+    /// The ID that identifies the message to an app.
     pub callback_id: String,
-    /// The sender's picture, as an emoji.
+    /// The sender's icon, as an emoji.
     pub icon_emoji: String,
-    /// The sender's picture.
+    /// The URL of the sender's icon.
     pub icon_url: String,
-    /// A picture.
+    /// The URL of an image.
     pub image_url: String,
-    /// A small picture.
+    /// The URL of a thumbnail.
     pub thumb_url: String,
-    /// Whether names in texts become links.
+    /// Whether user and channel names become links.
     pub link_names: bool,
-    /// Which parts are Markdown.
+    /// The fields that are formatted as Markdown.
     pub mrkdwn_in: Vec<String>,
     /// Buttons.
     pub actions: Vec<SlackAction>,
-    /// Whether later notifications of a group change its first message.
+    /// Whether later notifications of a group update its first message.
     pub update_message: bool,
-    /// Whether later notifications of a group answer its first message.
+    /// Whether later notifications of a group are posted as replies to its first message.
     pub post_updates_to_thread: bool,
-    /// Longest time for a request; 0 for as long as the notification may take.
+    /// Request timeout; 0 means that only the notification's deadline applies.
     pub timeout_ms: i64,
 }
 
-/// A title and a value.
+/// A field of a Slack attachment.
 #[derive(Clone, Debug, Default)]
 pub struct SlackField {
     /// The title.
@@ -75,35 +75,35 @@ pub struct SlackField {
     pub short: Option<bool>,
 }
 
-/// A button.
+/// A button in a Slack attachment.
 #[derive(Clone, Debug, Default)]
 pub struct SlackAction {
-    /// Its kind.
+    /// The action type.
     pub kind: String,
-    /// What stands on it.
+    /// The button label.
     pub text: String,
-    /// Where it leads.
+    /// The URL that the button opens.
     pub url: String,
-    /// How it looks.
+    /// The button style.
     pub style: String,
-    /// What an app is told.
+    /// The action name that is sent to the app.
     pub name: String,
-    /// What an app is told besides.
+    /// The action value that is sent to the app.
     pub value: String,
-    /// A question before it works.
+    /// An optional confirmation dialog.
     pub confirm: Option<SlackConfirm>,
 }
 
-/// A question before a button works.
+/// The confirmation dialog of a button.
 #[derive(Clone, Debug, Default)]
 pub struct SlackConfirm {
-    /// The question.
+    /// The dialog text.
     pub text: String,
-    /// Its title.
+    /// The dialog title.
     pub title: String,
-    /// Yes.
+    /// The label of the confirm button.
     pub ok_text: String,
-    /// No.
+    /// The label of the cancel button.
     pub dismiss_text: String,
 }
 
@@ -284,7 +284,7 @@ impl SlackAction {
 
     fn check(&mut self) -> Result<(), String> {
         if !self.url.is_empty() {
-            // A link tells an app nothing.
+            // A link button sends nothing to the app.
             self.name.clear();
             self.value.clear();
             self.confirm = None;

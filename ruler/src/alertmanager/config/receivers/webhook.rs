@@ -1,18 +1,18 @@
-//! Any HTTP server.
+//! Receiver settings for generic webhooks.
 
 use super::super::common::{Credential, check_url};
 use super::{Channel, Decoder, Key, Node, Shared, check_webhook};
 
-/// A server that gets notifications as JSON.
+/// Settings for a webhook that receives notifications as JSON (`webhook_configs`).
 #[derive(Clone, Debug, Default)]
 pub struct Webhook {
-    /// Its address; may be a template.
+    /// The URL, which may be a template.
     pub url: Credential,
-    /// Most alerts of one notification; 0 for all.
+    /// Maximum number of alerts per notification; 0 for no limit.
     pub max_alerts: u64,
-    /// Longest time for a request; 0 for as long as the notification may take.
+    /// Request timeout; 0 means that only the notification's deadline applies.
     pub timeout_ms: i64,
-    /// The body, if not Alertmanager's own. Each text in it is a template.
+    /// A custom body that replaces Alertmanager's format. Every string in it is a template.
     pub payload: Option<serde_json::Value>,
 }
 

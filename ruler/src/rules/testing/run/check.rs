@@ -1,4 +1,4 @@
-//! Compares alerts and results with what a test expects.
+//! Compares alerts and query results with the expectations of a rule test.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::{Runner, TestFailure, samples};
 use crate::rules::explain::Explanation;
 
 impl Runner<'_> {
-    /// Compares the alerts that fire now. The test does not write their `alertname`.
+    /// Compares the currently firing alerts. The expected alerts omit `alertname`, so it is added here.
     pub(super) fn check_alerts(&self, check: &AlertCheck) -> Option<TestFailure> {
         let mut expected = check.exp_alerts.clone();
         for alert in &mut expected {
@@ -103,14 +103,14 @@ fn is_same_value(a: &SampleValue, b: &SampleValue, is_fuzzy: bool) -> bool {
     }
 }
 
-/// The histogram without its empty buckets.
+/// Returns the histogram without its empty buckets.
 fn compacted(histogram: &Histogram) -> Histogram {
     let mut histogram = histogram.clone();
     histogram.compact();
     histogram
 }
 
-/// `{a="b"}`, and the annotations if there are any.
+/// Formats an alert as `{a="b"}`, followed by its annotations if it has any.
 fn describe(alert: &ExpectedAlert) -> String {
     let pairs = |texts: &BTreeMap<String, String>| {
         let pairs: Vec<String> = texts.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
@@ -122,7 +122,7 @@ fn describe(alert: &ExpectedAlert) -> String {
     }
 }
 
-/// Whether a series can be the one behind an alert: no label that both have differs.
+/// Whether the explained series could be the source of the alert: all labels that both have are equal.
 fn concerns(explanation: &Explanation, alert: &ExpectedAlert) -> bool {
     let mut labels = explanation.series.iter().filter(|(name, _)| *name != METRIC_NAME);
     labels.all(|(name, value)| alert.exp_labels.get(name).is_none_or(|other| other == value))
