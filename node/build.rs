@@ -1,5 +1,5 @@
-//! Has this crate compiled again when the pages of `ui/` were built anew. It builds nothing itself, so that Saturn compiles
-//! without Node.js.
+//! Rebuilds the crate when the web UI in `ui/` or the dashboards change. It builds nothing itself, so that
+//! Saturn compiles without Node.js.
 
 fn main() {
     println!("cargo::rerun-if-changed=../ui/dist");

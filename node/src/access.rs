@@ -1,15 +1,4 @@
-//! Who may do what. Every request passes [`Access::guard`], which finds out who sends it and for which tenant, and
-//! checks the right.
-//!
-//! * `door.rs`: connections, and how slow and large a request may be.
-//! * `credentials.rs`: who asks, by keys and passwords; `caller.rs`: what that allows; `failures.rs`: who guesses.
-//! * `roles.rs`: what known names allow; `issuers.rs`: tokens of others.
-//! * `sign_in.rs`: the pages for people with a browser; `provider.rs`: who they are; `session.rs`: their cookies, which are
-//!   `sealed.rs`.
-//! * `tenant.rs`: which tenant a request is for.
-//! * `web_config.rs`: users and TLS, as a file states them; `users.rs`: their passwords; `tls.rs`: certificates.
-//! * `networks.rs`: where tenants may have notifications sent.
-//! * `audit.rs`: what was changed, and who was refused.
+//! Authentication and authorization of HTTP requests.
 
 pub(crate) mod audit;
 pub(crate) mod caller;
@@ -46,28 +35,28 @@ use caller::{Caller, Proof};
 use credentials::Credentials;
 use door::client_of;
 
-/// Whether the admin endpoints are on.
+/// Whether the admin endpoints are enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AdminApi {
     Enabled,
     Disabled,
 }
 
-/// What a group of endpoints asks of its callers.
+/// The permission that a group of endpoints requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Right {
-    /// No credential: load balancers have none, and people who sign in do not have theirs yet.
+    /// No credentials: load balancers have none, and users who are signing in do not have theirs yet.
     Nothing,
-    /// This, for the tenant of the request.
+    /// A scope for the tenant of the request.
     Tenant(Scope),
-    /// This, for all tenants.
+    /// A scope for all tenants.
     Cluster(Scope),
-    /// Change the cluster.
+    /// Permission to change the cluster.
     Operate,
 }
 
 impl Right {
-    /// The scope that it needs.
+    /// The required scope.
     fn scope(self) -> Option<Scope> {
         match self {
             Self::Nothing => None,
@@ -76,13 +65,13 @@ impl Right {
         }
     }
 
-    /// Whether a revoked credential could do harm with it.
+    /// Whether a revoked credential could do harm with this permission.
     fn is_administration(self) -> bool {
         matches!(self.scope(), Some(Scope::Admin | Scope::Rules))
     }
 }
 
-/// Decides about requests. Clones share everything.
+/// Authenticates and authorizes requests. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Access {
     pub(crate) admin: AdminApi,
@@ -95,7 +84,8 @@ impl Access {
         let access = self.clone();
         let check = async move |right, request: Request, next: Next| {
             let invitation = sign_in::invitation(&access.credentials, &request);
-            // The browser would ask for a password in a window of its own, though the page has a better one.
+            // With this header, a browser would open its own password dialog instead of the web UI's sign-in
+            // form.
             let is_script = request.headers().get("sec-fetch-dest").is_some_and(|dest| dest == "empty");
             match access.admitted(right, request).await {
                 Ok(request) if right.is_administration() && !request.method().is_safe() => {
@@ -154,14 +144,14 @@ impl Access {
         }
         let names = tenant::named(&mut parts, &grant, tenant).await;
         let names = names.inspect_err(|error| self.credentials.note_refusal(&caller, &parts, error))?;
-        // Operators can still work with tenants that are suspended.
+        // Operators can still work with suspended tenants.
         let is_operator = caller.proof == Proof::Secret || right.scope() == Some(Scope::Admin);
         parts.extensions.insert(tenant::found(&names, now, is_operator));
         parts.extensions.insert(caller);
         Ok(Request::from_parts(parts, body))
     }
 
-    /// Answers a request that changes something, and writes into the audit log what came of it.
+    /// Serves a request that changes something, and records the outcome in the audit log.
     async fn recorded(&self, right: Right, request: Request, next: Next) -> Response {
         let (parts, body) = request.into_parts();
         let form = match axum::body::to_bytes(body, FORM_BYTES_MAX).await {
@@ -171,7 +161,7 @@ impl Access {
             }
         };
         let query = parts.uri.query().unwrap_or_default().as_bytes();
-        // Other bodies can hold secrets: rules have versions, which say who wrote what.
+        // Other bodies can contain secrets. Rule files have a version history that names their authors.
         let content_type = parts.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
         let is_form = content_type.is_some_and(|name| name.starts_with(b"application/x-www-form-urlencoded"));
         let in_body = form_urlencoded::parse(if is_form { &form } else { b"" });
@@ -193,7 +183,7 @@ impl Access {
     }
 }
 
-/// Refuses changes that a page of another site asks for: browsers add passwords to such requests by themselves.
+/// Rejects cross-site requests that change something (CSRF): browsers add credentials to them automatically.
 fn check_site(method: &Method, headers: &HeaderMap) -> Result<(), ApiError> {
     let site = headers.get("sec-fetch-site").map(|site| site.as_bytes());
     if method.is_safe() || matches!(site, None | Some(b"same-origin" | b"none")) {

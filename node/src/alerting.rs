@@ -46,30 +46,30 @@ use outbox::Outbox;
 use owner::Owned;
 use questions::Request;
 
-/// How long a group waits between two evaluations if it does not say it.
+/// Evaluation interval of a group that does not set one.
 const INTERVAL_MS: i64 = 15_000;
-/// Time between two looks at how late samples arrive.
+/// How often the ingestion delays are collected from all nodes.
 const DELAYS_EVERY: Duration = Duration::from_secs(60);
-/// How long a task rests that has nothing to do, or waits for others.
+/// Pause before a task retries, or checks again for work.
 const REST: Duration = Duration::from_secs(1);
 
-/// Everything about rules and alerts on this node.
+/// The rule evaluation and Alertmanager service of this node.
 pub(crate) struct Alerting {
     now: Now,
     clock: Arc<Clock>,
     ingest: Ingest,
     settings: AlertingConfig,
-    /// For tenants that have no Alertmanager configuration.
+    /// The Alertmanager configuration of tenants that have none.
     fallback: Arc<TenantConfig>,
     metrics: AlertingMetrics,
     outbox: Outbox,
     owned: Owned,
     /// Other nodes ask about it, too.
     archiving: Option<Arc<Archiving>>,
-    /// One permit for each group that can be evaluated at the same time.
+    /// One permit for each group that may be evaluated concurrently.
     evaluations: Semaphore,
     balance: Balance,
-    /// How long the rules of a tenant wait for late samples.
+    /// How long each tenant's rules wait for late samples.
     waits_ms: Mutex<HashMap<TenantId, i64>>,
 }
 
@@ -126,13 +126,13 @@ impl Alerting {
         }
     }
 
-    /// How long the rules of a tenant wait for late samples.
+    /// How long a tenant's rules wait for late samples.
     fn wait_ms(&self, tenant: &TenantId) -> i64 {
         let known = self.waits_ms.lock().get(tenant).copied();
         known.unwrap_or_else(|| delays::wait_ms(&delays::Counts::default()))
     }
 
-    /// Tells whoever notifies of a tenant's alerts.
+    /// Sends a tenant's alerts to the built-in Alertmanager, or to the external ones.
     async fn pass_on(&self, tenant: &TenantId, alerts: &[PostedAlert]) -> Result<(), String> {
         if !self.settings.alertmanagers.is_empty() {
             return self.outbox.forward(&self.settings.alertmanagers, tenant, alerts).await;
@@ -143,7 +143,7 @@ impl Alerting {
         if reply.status == 200 { Ok(()) } else { Err(reply.body.to_string()) }
     }
 
-    /// Learns from all nodes how late the samples arrive that rules of this node are about.
+    /// Collects from all nodes how late samples arrive, for the tenants whose rules this node evaluates.
     async fn follow_delays(&self) {
         loop {
             let tenants = self.owned.tenants_with_rules();

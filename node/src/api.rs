@@ -10,10 +10,11 @@ use axum::extract::DefaultBodyLimit;
 use tower_http::CompressionLevel;
 use tower_http::compression::CompressionLayer;
 
-/// Largest form body of a request.
+/// Maximum size of a form body.
 pub(crate) const FORM_BYTES_MAX: usize = 1 << 20;
 
-/// Routes whose requests are forms, and whose answers are compressed if the client wants that.
+/// Limits the bodies of these routes to the size of a form, and compresses their responses if the client
+/// accepts that.
 pub(crate) fn small<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Router<S> {
     let compression = CompressionLayer::new().gzip(true).zstd(true).quality(CompressionLevel::Fastest);
     routes.layer(DefaultBodyLimit::max(FORM_BYTES_MAX)).layer(compression)

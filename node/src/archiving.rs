@@ -1,10 +1,7 @@
-//! The archive: where samples go before they are too old for the nodes' disks, and from which a lost cluster comes back.
+//! Archiver: uploads the shards that this node leads to the object store, and restores shards from it.
 //!
-//! The crate `saturn-archive` uploads and restores a shard. This module runs that for the shards of a node.
-//!
-//! * `group.rs`: a shard's Raft group and replicas, as the archive sees them.
-//! * `release.rs`: days that go early, because a disk fills.
-//! * `restore.rs`: the way back.
+//! The crate `saturn-archive` implements both for one shard. This module schedules the work and reports its
+//! progress.
 
 mod group;
 mod metrics;
@@ -38,50 +35,50 @@ use metrics::ArchiveMetrics;
 pub(crate) use release::Release;
 pub(crate) use restore::{Order, Wish};
 
-/// Time between two looks at whether the node serves.
+/// How often the archiver checks whether the node has started to serve.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Time until the next round, after one that left something pending.
+/// Time until the next round, after one that left objects pending.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// After so many such rounds in a row, they count as an error.
+/// Number of consecutive rounds with pending objects that count as an error.
 const RETRIES_MAX: u32 = 6;
-/// Pending objects that a node reports one by one.
+/// Maximum number of pending objects that a status report lists.
 const PENDING_REPORTED_MAX: usize = 20;
 
-/// The archive's work on one node.
+/// The archiver of one node.
 pub(crate) struct Archiving {
     now: Now,
     clock: Arc<Clock>,
     config: ArchiveConfig,
     view: Arc<ArchiveView>,
-    /// The file that has the order of a restore until that is done.
+    /// The file that holds an unfinished restore.
     restore_file: PathBuf,
     /// Hears of shards whose rows a restore has changed.
     rows_restored: OnceLock<Box<dyn Fn(ShardId) + Send + Sync>>,
     metrics: ArchiveMetrics,
     progress: Mutex<Progress>,
-    /// Somebody wants a round now.
+    /// Wakes the archiver for an immediate round.
     wanted: Notify,
 }
 
-/// What operators want to know.
+/// The state that `saturnctl archive status` shows.
 #[derive(Default)]
 struct Progress {
     error: Option<String>,
-    /// Numbers of the latest round, and of the latest that succeeded.
+    /// The numbers of the latest round and of the latest successful round.
     rounds: (u64, u64),
     done_ms: Option<i64>,
-    /// Objects to make, by shard.
+    /// The number of objects to upload, by shard.
     waiting: HashMap<ShardId, usize>,
     /// The objects that the last round left pending, and the number of consecutive rounds that left some.
     pending: (Vec<PendingObjectReport>, u32),
     /// Whether the next round replaces lost objects with the nodes' samples.
     accepts_loss: bool,
     restore: Option<RestoreReport>,
-    /// When this node asked for an early release last.
+    /// When this node last requested an early eviction.
     released: Option<Instant>,
 }
 
-/// Who writes to a bucket.
+/// The record of which cluster writes to a bucket.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Owner {
@@ -90,7 +87,7 @@ struct Owner {
 }
 
 impl Archiving {
-    /// `data_dir`: for the cache. Requests run on `runtime`.
+    /// Creates an archiver with its cache in `data_dir`. Requests to the store run on `runtime`.
     pub(crate) fn new(
         (now, clock): (Now, Arc<Clock>),
         config: ArchiveConfig,
@@ -121,7 +118,7 @@ impl Archiving {
         (Arc::clone(&self.view), Task::spawn("archive", self.run(question)))
     }
 
-    /// Archives what this node's shards have, for ever.
+    /// Archives the shards that this node leads. Never returns.
     async fn run(self: Arc<Self>, question: fn(Release) -> Bytes) {
         let mut leaders: HashMap<Lead, LeaderState> = HashMap::new();
         loop {
@@ -132,7 +129,7 @@ impl Archiving {
             self.resume_restore(&serving);
             self.refresh(&serving);
             if let Some(release) = self.next_release(&serving) {
-                // A member that misses this keeps the day until the next release.
+                // A member that misses this request keeps the day until the next eviction.
                 let _ = serving.cluster.ask_members(question(release)).await;
             }
             self.progress.lock().rounds.0 += 1;
@@ -142,7 +139,7 @@ impl Archiving {
             let pause = if self.note(archived) { pause.min(RETRY_AFTER) } else { pause };
             if tokio::time::timeout(pause, self.wanted.notified()).await.is_ok() {
                 leaders.values_mut().for_each(LeaderState::list_again);
-                // What is in memory is over, too.
+                // Flush the head, so that the requested round includes the newest samples.
                 let engine = serving.engine.clone();
                 let _ = tokio::task::spawn_blocking(move || engine.flush()).await;
             }
@@ -163,7 +160,7 @@ impl Archiving {
         self.view.retain(&held);
     }
 
-    /// Records the outcome of a round. Whether another one should follow soon.
+    /// Records the outcome of a round. Returns whether another one should follow soon.
     fn note(&self, archived: anyhow::Result<Vec<PendingObjectReport>>) -> bool {
         let mut progress = self.progress.lock();
         let waiting: usize = progress.waiting.values().sum();
@@ -209,7 +206,7 @@ impl Archiving {
         false
     }
 
-    /// Goes through the shards whose Raft groups this node leads.
+    /// Archives each shard whose Raft group this node leads.
     async fn round(
         &self,
         serving: &Serving,
@@ -246,7 +243,7 @@ impl Archiving {
         failure.map_or(Ok(pending), Err)
     }
 
-    /// The number of the last owner, and whether it is this cluster.
+    /// The sequence number of the bucket's latest owner, and whether that is this cluster.
     async fn owner(&self, cluster: ClusterId) -> anyhow::Result<(u64, bool)> {
         let bucket = self.view.bucket();
         let Some(last) = bucket.list(OWNERS).await?.pop() else { return Ok((0, false)) };
@@ -267,7 +264,8 @@ impl Archiving {
         Ok(false)
     }
 
-    /// Two clusters must not write to one archive.
+    /// Claims an unused bucket, and fails if another cluster owns it: two clusters must not write to one
+    /// archive.
     async fn check_owner(&self, cluster: ClusterId) -> anyhow::Result<()> {
         match self.owner(cluster).await? {
             (_, true) => Ok(()),
@@ -282,13 +280,13 @@ impl Archiving {
     async fn own(&self, cluster: ClusterId, number: u64) -> anyhow::Result<()> {
         let owner = serde_json::to_vec(&Owner { cluster, since_ms: self.clock.now_ms() })?;
         match self.view.bucket().create(&format!("{OWNERS}/{number:06}"), &owner).await {
-            // Maybe another node of this cluster; the next round will tell.
+            // Another node of this cluster may have created it. The next round checks that.
             Ok(()) | Err(ArchiveError::Exists(_)) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Begins a round now. `accepts_loss`: it replaces lost objects with the nodes' samples.
+    /// Starts a round now. With `accepts_loss`, it replaces lost objects with the nodes' samples.
     pub(crate) fn hurry(&self, accepts_loss: bool) {
         let mut progress = self.progress.lock();
         if accepts_loss {
@@ -297,12 +295,12 @@ impl Archiving {
         self.wanted.notify_one();
     }
 
-    /// Where the archive is, and whether it is encrypted.
+    /// The URL of the archive, and whether it is encrypted.
     pub(crate) fn place(&self) -> (String, bool) {
         (self.config.url.clone(), self.view.bucket().cipher().encrypts())
     }
 
-    /// What this node does for the archive.
+    /// This node's part of the archive status.
     pub(crate) fn report_of_node(&self) -> ArchiveNodeReport {
         let mut report = ArchiveNodeReport::default();
         {

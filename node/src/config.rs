@@ -1,7 +1,8 @@
-//! The server's settings: from flags, environment and file to one checked [`Config`].
+//! Server configuration: reads flags, environment variables and the configuration file into one validated
+//! [`Config`].
 //!
-//! A flag wins over its environment variable, the variable over the configuration file, and the file over the
-//! default. `config/settings.rs` has the table of all settings. A value that passes here is not checked again.
+//! A flag overrides its environment variable, the variable overrides the file, and the file overrides the
+//! default. `config/settings.rs` has the table of all settings. Values are validated here and nowhere else.
 
 mod alerting;
 mod archive;
@@ -42,19 +43,19 @@ use crate::access::web_config::WebConfig;
 use settings::{SETTINGS, Setting};
 use value::Value;
 
-/// Where a node that runs alone keeps the secret that it made, in its data directory.
+/// The file in the data directory where a standalone node keeps the secret that it generated.
 const OWN_SECRET_FILE: &str = "cluster-secret";
 
-/// How a log line looks.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogFormat {
     /// `level=info msg="..."`.
     Logfmt,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Everything that an operator can set, checked.
+/// The validated settings of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Config {
     /// Data directory of this node.
@@ -63,7 +64,7 @@ pub(crate) struct Config {
     pub(crate) node_id: String,
     /// Failure domain of this node.
     pub(crate) zone: String,
-    /// What this node does.
+    /// Whether this node stores samples or is only a frontend.
     pub(crate) role: Role,
     /// Address of the HTTP API.
     pub(crate) http_listen: SocketAddr,
@@ -71,22 +72,22 @@ pub(crate) struct Config {
     pub(crate) grpc_listen: SocketAddr,
     /// UDP address of the gossip.
     pub(crate) gossip_listen: SocketAddr,
-    /// Where other nodes reach this one, if not where it listens.
+    /// The address at which other nodes reach this one, if it differs from the listen address.
     pub(crate) advertise: Option<IpAddr>,
     /// Gossip addresses `HOST:PORT` of the members. Empty: this node is alone.
     pub(crate) join: Vec<String>,
-    /// Least number of nodes that form a new cluster. 0: it follows from `join`.
+    /// Minimum number of nodes that form a new cluster. Zero derives it from `join`.
     pub(crate) expected: usize,
     /// Number of replicas of each sample.
     pub(crate) replication_factor: u8,
-    /// Parts that the data is divided into.
+    /// Number of shards.
     pub(crate) shards: u16,
     pub(crate) weight: u32,
     /// The cluster's secret. Without one, all addresses above are loopback.
     pub(crate) secret: Option<SecretFile>,
     /// Certificates for connections with other nodes.
     pub(crate) tls: Option<NodeTls>,
-    /// Tenant settings that hold until the cluster has decided its own.
+    /// Tenant settings that apply until the cluster has stored its own.
     pub(crate) tenants: TenantConfig,
     /// Other settings of the storage engine.
     pub(crate) storage: StorageConfig,
@@ -96,42 +97,42 @@ pub(crate) struct Config {
     pub(crate) connections_max: usize,
     /// Users and TLS of the HTTP API.
     pub(crate) web: WebConfig,
-    /// Whether everybody who reaches the HTTP API may use it, unless the web configuration has users.
+    /// Whether the HTTP API accepts requests without credentials if the web configuration has no users.
     pub(crate) allows_anonymous: bool,
-    /// Bytes of moving shards that the node receives per second at most; `None`: no limit.
+    /// Maximum rate at which the node receives moving shards. `None` means unlimited.
     pub(crate) moves_bytes_per_second: Option<NonZeroU64>,
-    /// How long a stopping node still takes requests.
+    /// How long a stopping node still accepts requests.
     pub(crate) shutdown_delay: Duration,
-    /// Whether the admin endpoints are on.
+    /// Whether the admin endpoints are enabled.
     pub(crate) admin: AdminApi,
-    /// Whose test samples the node writes; `None`: it writes none.
+    /// The tenant of the canary samples. `None` disables the canary.
     pub(crate) canary: Option<TenantId>,
     /// Rules and alerts.
     pub(crate) alerting: AlertingConfig,
-    /// Listeners and topics.
+    /// Socket listeners and Kafka topics.
     pub(crate) sources: sources::SourcesConfig,
     /// The archive, if there is one.
     pub(crate) archive: Option<ArchiveConfig>,
     /// Least severe level that is logged: error, warn, info, debug or trace.
     pub(crate) log_level: String,
-    /// How a log line looks.
+    /// The format of log lines.
     pub(crate) log_format: LogFormat,
-    /// Which requests are traced, and who gets their spans.
+    /// Trace sampling and export.
     pub(crate) tracing: TracingConfig,
-    /// All of the above as texts.
+    /// All settings as strings.
     pub(crate) listing: Listing,
 }
 
-/// See [`Config::tracing`].
+/// Trace sampling and export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TracingConfig {
     /// Address of a collector.
     pub(crate) endpoint: Option<String>,
-    /// One request in so many is traced without being asked; 0: none.
+    /// One in this many requests is sampled. Zero disables sampling.
     pub(crate) one_in: u64,
 }
 
-/// Why the settings are refused. Trying again does not help: the operator must change one of them.
+/// An invalid configuration. Restarting does not help: the operator must change a setting.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
     /// The command line is wrong, or asks for help or the version: print it, exit with its code.
@@ -144,17 +145,17 @@ pub(crate) enum ConfigError {
         flag: &'static str,
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The configuration file is no YAML, or has a key that is not known.
+    /// The configuration file is not valid YAML, or has an unknown key.
     #[error("{path}, line {line}: {text}")]
     Yaml {
         /// The file.
         path: PathBuf,
         /// The line, counted from 1.
         line: usize,
-        /// What is wrong, with a suggestion where there is one.
+        /// The problem, with a suggestion if there is one.
         text: String,
     },
     /// A value has the wrong form or is out of bounds.
@@ -162,14 +163,14 @@ pub(crate) enum ConfigError {
     Invalid {
         /// The flag of the setting.
         flag: &'static str,
-        /// What it was set to.
+        /// The invalid value.
         text: String,
-        /// Where that came from.
+        /// The origin of the value.
         origin: Origin,
-        /// What is accepted.
+        /// A description of the accepted values.
         wants: String,
     },
-    /// Two settings do not go together.
+    /// Two settings conflict.
     #[error("{0}")]
     Conflict(String),
 }
@@ -271,13 +272,13 @@ impl Config {
         usize::try_from(entries).unwrap_or(usize::MAX).min(4 << 20)
     }
 
-    /// How much memory remembered answers to queries may take: a 32nd of the node's.
+    /// Size of the results cache: a 32nd of the node's memory, and at most 1 GiB.
     pub(crate) fn answers_bytes_max(&self) -> usize {
         let bytes = self.memory_bytes_max.map_or(u64::MAX, |bytes| bytes / 32);
         usize::try_from(bytes).unwrap_or(usize::MAX).min(1 << 30)
     }
 
-    /// The texts of all settings, with the values that the node chose itself where nothing was set.
+    /// All settings as strings, including the values that the node derived itself.
     fn list(&self, given: &Given) -> Listing {
         let text = |setting: &Setting| match setting.flag {
             settings::NODE_ID => self.node_id.clone(),
@@ -301,7 +302,7 @@ impl Config {
         Ok(())
     }
 
-    /// Refuses to let other hosts in without a secret. A node that runs alone makes one for itself.
+    /// Requires a secret if other hosts can reach the node. A standalone node generates one.
     fn secure_addresses(&mut self) -> Result<(), ConfigError> {
         let listens = [
             (settings::HTTP_LISTEN, self.http_listen),
@@ -328,7 +329,7 @@ impl Config {
         )))
     }
 
-    /// Whether strangers on other hosts can use the HTTP API.
+    /// Whether unauthenticated clients on other hosts can use the HTTP API.
     pub(crate) fn is_open(&self) -> bool {
         !self.http_listen.ip().is_loopback() && self.allows_anonymous && !self.web.is_closed()
     }
@@ -398,7 +399,7 @@ fn read_web_config(value: &Value) -> Result<WebConfig, ConfigError> {
         .map_err(|problem| value.refused(format!("a file of users and certificates, but {problem}")))
 }
 
-/// What was set, each setting by its strongest origin.
+/// The settings that were set explicitly, each from its origin with the highest precedence.
 struct Given {
     set: HashMap<&'static str, Value>,
 }
@@ -426,7 +427,7 @@ impl Given {
         Ok(given)
     }
 
-    /// Adds the file's entries where nothing stronger is set.
+    /// Adds the file's entries for the settings that no flag or variable has set.
     fn add_file(&mut self, path: &Path) -> Result<(), ConfigError> {
         let problem = |line, text| ConfigError::Yaml { path: path.to_owned(), line, text };
         let text = read_file(settings::CONFIG_FILE, path)?;
@@ -443,12 +444,12 @@ impl Given {
         Ok(())
     }
 
-    /// The value of a setting, if somebody set it.
+    /// The value of a setting, if it was set explicitly.
     fn set(&self, flag: &str) -> Option<&Value> {
         self.set.get(flag)
     }
 
-    /// The value of a setting, its default if nobody set it.
+    /// The value of a setting, or its default.
     fn value(&self, flag: &str) -> Value {
         self.set(flag).cloned().unwrap_or_else(|| {
             let setting = settings::named(flag);
@@ -457,7 +458,7 @@ impl Given {
     }
 }
 
-/// Reads the file that a setting names, or a little more than its largest size.
+/// Reads the file that a setting names, up to one byte more than the size limit.
 fn read_file(flag: &'static str, path: &Path) -> Result<String, ConfigError> {
     let read = || {
         let mut text = String::new();

@@ -1,11 +1,5 @@
-//! `saturn demo`: a three-zone cluster of three `saturn` processes on this machine, which watches itself and a small shop.
-//!
-//! * `nodes.rs`: the children. They run this program with ordinary flags, and start again after they died.
-//! * `front.rs`: the address that visitors use. It passes requests to a node that answers, as a load balancer does, so that
-//!   the pages stay when a node dies.
-//! * `agent.rs`: `saturn-agent`, which collects the metrics of the nodes, of this host and of the shop.
-//! * `shop.rs`: the shop, which can break; `samples.rs`: its metrics.
-//! * `inbox.rs`: the rules, and the messages of their alerts.
+//! `saturn demo`: runs a three-zone cluster of three `saturn` processes on this machine, which monitors
+//! itself and a simulated shop.
 
 mod agent;
 mod front;
@@ -32,10 +26,10 @@ use shop::Shop;
 
 const NODES: u16 = 3;
 const TENANT: &str = "demo";
-/// How often it is noticed that a node died.
+/// How often the demo checks whether a node has died.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// What the user asked for.
+/// The command-line options of the demo.
 pub(crate) struct Options {
     keep: Option<PathBuf>,
     http_port: u16,
@@ -71,7 +65,7 @@ impl Options {
     }
 }
 
-/// What visitors see and change.
+/// The processes and the shared state of the demo.
 struct Stage {
     nodes: Mutex<Nodes>,
     agent: Mutex<Option<tokio::process::Child>>,
@@ -127,14 +121,14 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     outcome
 }
 
-/// Prints to standard output; a closed one is no reason to stop.
+/// Prints to standard output, and ignores a closed one.
 fn say(text: &str) {
     use std::io::Write as _;
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
-/// Chooses the address for visitors, and names and ports of the nodes. Ports may differ from run to run, because the cluster remembers the
-/// nodes of a kept directory by their ids.
+/// Chooses the address of the load balancer, and the names and ports of the nodes. Ports may differ between
+/// runs, because the cluster in a kept directory identifies nodes by id.
 fn plan(dir: &Path, http_port: u16) -> anyhow::Result<(SocketAddr, Vec<Place>)> {
     let mut taken = Vec::new();
     let mut port = |wanted: u16| free_port(wanted, &mut taken);
@@ -154,7 +148,7 @@ fn plan(dir: &Path, http_port: u16) -> anyhow::Result<(SocketAddr, Vec<Place>)> 
     Ok((door, places))
 }
 
-/// `wanted` on loopback, or the next port above it that is free for TCP and UDP.
+/// The first loopback port from `wanted` upwards that is free for both TCP and UDP.
 fn free_port(wanted: u16, taken: &mut Vec<u16>) -> anyhow::Result<SocketAddr> {
     for port in (wanted..=u16::MAX).take(2000).filter(|port| !taken.contains(port)) {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -166,7 +160,7 @@ fn free_port(wanted: u16, taken: &mut Vec<u16>) -> anyhow::Result<SocketAddr> {
     bail!("no free port at or above {wanted}")
 }
 
-/// Waits until the cluster is ready, says so, and then restarts nodes that died. Returns only on an error.
+/// Sets the demo up, prints the introduction, and then restarts nodes that die. Returns only on an error.
 async fn play(stage: &Stage, door: SocketAddr, dir: &Path, is_new: bool) -> anyhow::Error {
     let began = async {
         nodes::wait_until_ready(stage).await?;
@@ -195,7 +189,7 @@ async fn play(stage: &Stage, door: SocketAddr, dir: &Path, is_new: bool) -> anyh
     }
 }
 
-/// How to call another program of Saturn: they are built into the folder of this one.
+/// The path of another Saturn program in the directory of this one, or its bare name.
 fn beside(name: &str) -> String {
     let beside = std::env::current_exe().ok().map(|program| program.with_file_name(name));
     let beside = beside.filter(|path| path.exists());

@@ -1,6 +1,6 @@
-//! All endpoints of the HTTP listener, by audience: senders, users of Prometheus's API and of alerts, operators.
+//! The route table of the HTTP listener: every group of endpoints with the permission that it requires.
 //!
-//! Every request may be traced. Every path of the API also exists below `/prometheus`, `/api/prom` and `/t/<tenant>`.
+//! Every path of the API also exists below `/prometheus`, `/api/prom` and `/t/<tenant>`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -89,7 +89,7 @@ pub(crate) fn otlp_router(Endpoints { access, ingest, .. }: &Endpoints) -> Route
     access.guard(Right::Tenant(Scope::Write), Applied.enforce(routes))
 }
 
-/// What exists at the top only.
+/// The routes that exist only at the root.
 fn pages(Endpoints { access, operator, alerting, .. }: &Endpoints) -> Groups {
     vec![
         (Right::Nothing, Applied, ui::routes()),
@@ -126,7 +126,7 @@ fn api(Endpoints { access, ingest, queries, alerting, operator }: Endpoints) -> 
     ]
 }
 
-/// The paths with their methods and rights, as rows for the reference.
+/// The paths with their methods and permissions, as table rows for the reference documentation.
 #[cfg(test)]
 pub(crate) async fn table(endpoints: Endpoints) -> String {
     use tower::ServiceExt as _;
@@ -143,7 +143,7 @@ pub(crate) async fn table(endpoints: Endpoints) -> String {
         let shown = format!("{routes:?}");
         let routes = routes.layer(middleware::from_fn(async |_: Request, _: Next| "no handler runs"));
         for path in shown.split('"').filter(|path| path.starts_with('/')) {
-            // It names its methods when it refuses another.
+            // A router lists its methods when it rejects another one.
             let request = Request::trace(path.replace(['{', '}', '*'], "")).body(axum::body::Body::empty());
             let Ok(answer) = routes.clone().oneshot(request.expect("valid")).await;
             if let Some(methods) = answer.headers().get("allow").and_then(|methods| methods.to_str().ok()) {

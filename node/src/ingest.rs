@@ -52,12 +52,12 @@ pub(crate) async fn look_after(ingest: Ingest) {
     );
 }
 
-/// What writes need.
+/// The shared state of the write path.
 #[derive(Clone)]
 pub(crate) struct Ingest {
     pub(crate) now: Now,
     pub(crate) clock: Arc<Clock>,
-    /// For all requests together.
+    /// The memory budget of all requests.
     pub(crate) memory: Memory,
     pub(crate) known: Arc<KnownSeries>,
     pub(crate) metrics: Arc<WriteMetrics>,
@@ -67,7 +67,8 @@ pub(crate) struct Ingest {
     pub(crate) settings: Arc<KnownSettings>,
     pub(crate) dictionaries: Arc<Dictionaries>,
     pub(crate) owners: Arc<Owners>,
-    /// The threads that store what was read. They get less time than those that answer clients.
+    /// The runtime that decodes and stores requests. Its threads have a lower priority than those that serve
+    /// clients.
     pub(crate) work: Handle,
     /// What queries have read, which is written down with the rest of the usage.
     pub(crate) reads: Arc<Reads>,

@@ -1,4 +1,4 @@
-//! The state of this node: one value that all its parts read.
+//! The lifecycle state of this node, which all its services read.
 
 use std::sync::Arc;
 
@@ -10,20 +10,20 @@ use tokio::sync::watch;
 use crate::api::error::ApiError;
 use crate::read_path::QuorumSource;
 
-/// A node's life.
+/// The phase of a node's lifecycle.
 #[derive(Clone)]
 pub(crate) enum Life {
-    /// The storage is opening, or waits for the disk. The text says how far it is, or what is wrong.
+    /// The storage is opening, or waits for the disk. The string describes the progress or the problem.
     Opening(String),
     /// The node waits for the cluster to confirm it as a member.
     Joining { engine: Engine, cluster: Cluster },
-    /// The node takes writes and answers queries.
+    /// The node accepts writes and queries.
     Serving(Arc<Serving>),
-    /// The same, but the node will stop soon: clients should go elsewhere.
+    /// The node still serves, but will stop soon: clients should use another node.
     Stopping(Arc<Serving>),
 }
 
-/// What a node can do once it belongs to a cluster.
+/// The handles of a node that has joined its cluster.
 pub(crate) struct Serving {
     pub(crate) engine: Engine,
     pub(crate) cluster: Cluster,
@@ -34,7 +34,7 @@ pub(crate) struct Serving {
 }
 
 impl Life {
-    /// What the node waits for while it is not ready.
+    /// The reason why the node is not ready.
     pub(crate) fn waits_for(&self) -> String {
         match self {
             Self::Opening(progress) => progress.clone(),
@@ -45,7 +45,7 @@ impl Life {
     }
 }
 
-/// What a request needs is not there yet.
+/// The node has not yet reached the phase that a request needs.
 #[derive(Debug, thiserror::Error)]
 #[error("this node is not ready yet: {0}")]
 pub(crate) struct NotReady(String);
@@ -56,15 +56,16 @@ impl From<NotReady> for ApiError {
     }
 }
 
-/// The state of the node, as requests see it.
+/// Read access to the current lifecycle phase.
 #[derive(Clone)]
 pub(crate) struct Now(pub(crate) watch::Receiver<Life>);
 
 impl Now {
-    /// What serves clients.
+    /// Returns the handles for serving clients.
     ///
     /// # Errors
-    /// If this node does not belong to a cluster yet.
+    ///
+    /// If this node has not joined a cluster yet.
     pub(crate) fn serving(&self) -> Result<Arc<Serving>, NotReady> {
         match &*self.0.borrow() {
             Life::Serving(serving) | Life::Stopping(serving) => Ok(Arc::clone(serving)),
@@ -72,9 +73,10 @@ impl Now {
         }
     }
 
-    /// The storage.
+    /// Returns the storage engine.
     ///
     /// # Errors
+    ///
     /// If it is not open yet.
     pub(crate) fn engine(&self) -> Result<Engine, NotReady> {
         match &*self.0.borrow() {
@@ -84,10 +86,11 @@ impl Now {
         }
     }
 
-    /// The node's part in its cluster.
+    /// Returns the cluster handle.
     ///
     /// # Errors
-    /// If its storage is not open yet.
+    ///
+    /// If the storage is not open yet.
     pub(crate) fn cluster(&self) -> Result<Cluster, NotReady> {
         match &*self.0.borrow() {
             Life::Opening(progress) => Err(NotReady(progress.clone())),

@@ -36,11 +36,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::{Config, ConfigError};
 
-/// Exit code of a wrong command line or configuration, as usual in Unix tools.
+/// Exit code for an invalid command line or configuration, as usual in Unix tools.
 const EXIT_USAGE: u8 = 2;
 /// How long a stopping node tries to send its last spans.
 const SPANS_SENT_WITHIN: Duration = Duration::from_secs(1);
-/// Threads of this niceness get a third of the time of others, if there is not enough for all.
+/// Niceness of the worker threads. When the CPU is saturated, they get a third of the time of other threads.
 const WORK_NICENESS: i32 = 5;
 
 fn main() -> ExitCode {
@@ -59,13 +59,13 @@ fn main() -> ExitCode {
             return ExitCode::from(EXIT_USAGE);
         }
     };
-    // Gossip and Raft have their own threads, so that queries which keep all others busy do not cause elections.
+    // Gossip and Raft have their own threads, so that heavy queries cannot cause elections.
     let control = runtime();
-    // Storing takes long, and whoever is refused or asks for little must not wait for it.
+    // Writes run on worker threads, so that rejections and small requests do not wait behind them.
     let work = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("saturn-work")
-        // Of this thread. If the system refuses, all threads share the time alike.
+        // This sets the priority of the calling thread. If it fails, all threads have the same priority.
         .on_thread_start(|| _ = rustix::process::setpriority_process(None, WORK_NICENESS))
         .build()
         .expect("the system gives threads to a new process");
@@ -82,7 +82,7 @@ fn main() -> ExitCode {
             stop,
         )
         .await;
-        // The collector may be gone, too.
+        // The collector may be unreachable.
         let _ = tracer.shutdown_with_timeout(SPANS_SENT_WITHIN);
         outcome
     });
@@ -93,13 +93,13 @@ fn main() -> ExitCode {
 pub(crate) struct StopSignals([Signal; 2]);
 
 impl StopSignals {
-    /// From now on, these signals do not kill the process.
+    /// Installs the handlers. From then on, these signals do not kill the process.
     fn install() -> Self {
         let install = |kind| signal(kind).expect("signal handlers can be installed at start");
         Self([SignalKind::interrupt(), SignalKind::terminate()].map(install))
     }
 
-    /// The next one.
+    /// Waits for the next signal.
     pub(crate) async fn next(&mut self) {
         let [interrupt, terminate] = &mut self.0;
         tokio::select! {

@@ -1,4 +1,4 @@
-//! What operators see and change: the node, the ring, tenants, and the storage.
+//! Status and admin API: the node, the ring, tenants, API keys, the archive and the storage.
 
 pub(crate) mod archive;
 pub(crate) mod keys;
@@ -22,7 +22,7 @@ use crate::archiving::Archiving;
 use crate::life::Now;
 use crate::reload::Reloader;
 
-/// What operators need.
+/// The state of the admin and status handlers.
 #[derive(Clone)]
 pub(crate) struct Operator {
     pub(crate) now: Now,
@@ -32,11 +32,11 @@ pub(crate) struct Operator {
     pub(crate) disk: status::DiskProbe,
     pub(crate) about: Arc<About>,
     pub(crate) reloader: Arc<Reloader>,
-    /// If there is an archive.
+    /// `None` if no archive is configured.
     pub(crate) archiving: Option<Arc<Archiving>>,
 }
 
-/// What does not change as long as the process runs.
+/// The facts about this node that do not change while the process runs.
 pub(crate) struct About {
     pub(crate) node_id: NodeId,
     pub(crate) zone: Zone,
@@ -45,7 +45,7 @@ pub(crate) struct About {
 }
 
 impl Operator {
-    /// Everything that this process counts, in one of the text formats.
+    /// All metrics of this process, in the text format of `encode`.
     fn counted(&self, encode: fn(&mut String, &Registry) -> std::fmt::Result) -> Result<String, ApiError> {
         let mut text = String::new();
         let encoded = encode(&mut text, &self.registry.lock());

@@ -1,4 +1,4 @@
-//! What concerns the process, whatever it does: its log, its memory, and what it counts.
+//! Process-wide concerns: logging, the memory budget and process metrics.
 
 pub(crate) mod exposition;
 pub(crate) mod logging;

@@ -23,12 +23,12 @@ use saturn_model::Memory;
 use crate::life::Now;
 use crate::quotas::Quotas;
 
-/// What queries need.
+/// The state of the query API's handlers.
 #[derive(Clone)]
 pub(crate) struct Queries {
     pub(crate) now: Now,
     pub(crate) clock: Arc<Clock>,
-    /// For all requests together.
+    /// The memory budget of all requests.
     pub(crate) memory: Memory,
     pub(crate) quotas: Arc<Quotas>,
 }

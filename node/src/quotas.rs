@@ -1,10 +1,12 @@
-//! How much tenants and API keys send and ask, and whether they may go on.
+//! Rate limits and usage counters of tenants and API keys.
 //!
-//! They pay for samples once these are counted, and may send no more while they are in debt (`account.rs`). So a refusal
-//! costs next to nothing, because the body is not read; and no single request is too large for a rate.
+//! Samples are charged after they have been counted, and a subject may send no more while its balance is
+//! negative (`token_bucket.rs`). A rejection is therefore cheap, because the body is not read, and no single
+//! request is too large for a rate.
 //!
-//! A limit is for the whole cluster. So nodes tell the owner of a shard that follows from the payer's name what is offered
-//! to them, and hear what is offered to all (`shares.rs`). If that is near a limit, each node allows its part of it.
+//! A limit applies to the whole cluster. Each node reports its demand to the leader of a shard that follows
+//! from the subject's name, and learns the demand on all nodes (`demand.rs`). If that is near the limit, each
+//! node allows its proportional share.
 
 mod account;
 mod metrics;
@@ -28,15 +30,15 @@ pub(crate) use metrics::Counted;
 use metrics::TenantMetrics;
 pub(crate) use shares::{COMPARED_EVERY, Offer, Offers};
 
-/// The longest that a refusal asks to wait.
+/// Maximum `Retry-After` of a rejection.
 const WAIT_SECONDS_MAX: f64 = 60.0;
 
-/// A tenant or a key has used up what it may have.
+/// A tenant or API key has exceeded a limit.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{text}")]
 pub(crate) struct OverQuota {
     text: String,
-    /// When to come back, in whole seconds.
+    /// The `Retry-After` value, in seconds.
     pub(crate) wait_seconds: u64,
 }
 
@@ -46,7 +48,7 @@ impl From<OverQuota> for ApiError {
     }
 }
 
-/// Who pays for a request, and what they may have.
+/// The subjects that a request is charged to, each with its limit.
 pub(crate) struct Bill {
     tenant: TenantId,
     good: Good,
@@ -54,13 +56,13 @@ pub(crate) struct Bill {
 }
 
 impl Bill {
-    /// For what a listener or a topic brings to a tenant.
+    /// The charge for samples that a socket listener or Kafka consumer writes to a tenant.
     pub(crate) fn of_tenant(tenant: &Tenant, good: Good) -> Self {
         let payers = vec![(Payer::Tenant(tenant.id.clone()), Allowance::of_tenant(&tenant.limits, good))];
         Self { tenant: tenant.id.clone(), good, payers }
     }
 
-    /// For a request of this caller about a tenant.
+    /// The charge for a request of a caller: the tenant, and the API key if it has its own limit.
     pub(crate) fn new(tenant: &Tenant, caller: &Caller, good: Good) -> Self {
         let mut bill = Self::of_tenant(tenant, good);
         bill.payers.extend(caller.key().and_then(|(id, settings)| {
@@ -71,12 +73,12 @@ impl Bill {
     }
 }
 
-/// See the module's description.
+/// The rate limiters and usage counters of all tenants and API keys on this node.
 pub(crate) struct Quotas {
     accounts: Mutex<HashMap<(Payer, Good), Account>>,
     metrics: TenantMetrics,
     offers: Offers,
-    /// Bytes on disk of tenants that have a limit for them.
+    /// The estimated disk usage of the tenants that have a storage limit.
     stored: Mutex<HashMap<TenantId, u64>>,
 }
 
@@ -86,10 +88,11 @@ impl Quotas {
         Self { accounts: Mutex::default(), metrics, offers, stored: Mutex::default() }
     }
 
-    /// Whether all who pay may go on.
+    /// Checks the rate limits of all subjects of a charge.
     ///
     /// # Errors
-    /// If one of them is in debt.
+    ///
+    /// If a subject's balance is negative.
     pub(crate) fn admit(&self, bill: &Bill) -> Result<(), OverQuota> {
         let mut accounts = self.accounts.lock();
         for (payer, allowance) in &bill.payers {
@@ -113,10 +116,11 @@ impl Quotas {
         Ok(())
     }
 
-    /// Whether a tenant may store more.
+    /// Checks a tenant's storage limit.
     ///
     /// # Errors
-    /// If it has too much on disk.
+    ///
+    /// If the tenant has too much data on disk.
     pub(crate) fn check_stored(&self, tenant: &Tenant) -> Result<(), OverQuota> {
         let max = tenant.limits.stored_bytes_max;
         if max == u64::MAX {
@@ -135,12 +139,12 @@ impl Quotas {
         Err(OverQuota { text, wait_seconds: WAIT_SECONDS_MAX as u64 })
     }
 
-    /// Takes note of what tenants have on disk.
+    /// Updates the disk usage of tenants.
     pub(crate) fn set_stored(&self, stored: HashMap<TenantId, u64>) {
         *self.stored.lock() = stored;
     }
 
-    /// All who pay have got so much.
+    /// Deducts an amount from all subjects of a charge.
     pub(crate) fn charge(&self, bill: &Bill, amount: usize) {
         self.metrics.count(&bill.tenant, bill.good, amount as u64);
         let mut accounts = self.accounts.lock();
@@ -151,24 +155,25 @@ impl Quotas {
         }
     }
 
-    /// A query has read samples of a tenant.
+    /// Counts the samples that a query has read.
     pub(crate) fn count_read(&self, tenant: &TenantId, samples: u64) {
         self.metrics.count_read(tenant, samples);
     }
 
-    /// What was counted of each tenant since the last call.
+    /// Returns the usage of each tenant since the last call.
     pub(crate) fn take_counted(&self) -> Vec<(TenantId, Counted)> {
         self.metrics.take_counted()
     }
 
-    /// New series of a tenant were refused.
+    /// Counts new series of a tenant that a limit rejected.
     pub(crate) fn count_refused_series(&self, tenant: &TenantId, refused: &[RefusedNewSeries]) {
         for refused in refused {
             self.metrics.refuse_samples(tenant, &refused.limit, refused.samples as u64);
         }
     }
 
-    /// What was offered to this node since the last call, as far as it matters for a limit. Forgets who is gone.
+    /// Returns this node's demand since the last call, where it is significant for a limit. Also removes idle
+    /// buckets.
     pub(crate) fn offered(&self) -> Vec<Offer> {
         let now = Instant::now();
         let mut accounts = self.accounts.lock();
@@ -185,7 +190,7 @@ impl Quotas {
         offers.collect()
     }
 
-    /// So much of what these payers offer per second to all nodes is offered to this one.
+    /// Sets this node's share of each limit from its own demand and the cluster's total.
     pub(crate) fn share(&self, offers: &[Offer], totals: &[f64]) {
         let mut accounts = self.accounts.lock();
         for (offer, total) in offers.iter().zip(totals) {
@@ -195,7 +200,7 @@ impl Quotas {
         }
     }
 
-    /// What is offered to all nodes, as they say.
+    /// The demand that other nodes have reported to this one.
     pub(crate) fn offers(&self) -> &Offers {
         &self.offers
     }

@@ -1,13 +1,16 @@
-//! The read path: fetches the series of a query from a quorum of each shard's replicas, merged.
+//! Fan-out: fetches the series of a query from a quorum of each shard's replicas, and merges them.
 //!
-//! The frontend calls [`QuorumSource`] for each selector of a query. The label endpoints use [`describe_missing`]
-//! to keep the same promise: an incomplete answer says which shards it misses. Single selectors are aggregated series by series,
-//! where the samples are: on this node as far as it has the shards, and otherwise on nodes that have them (`parts.rs`). The other
-//! replicas only say which series they have other samples of.
+//! The frontend calls [`QuorumSource`] for each selector of a query. An incomplete result says which shards
+//! it lacks, and the label endpoints use [`describe_missing`] to do the same.
 //!
-//! After a change of a tenant's number of shards, a series can have samples in two shards, and must not be aggregated twice. If several
-//! nodes share an aggregation, each checks that its series are in the shards that writes use now: then no other node has them. The time of
-//! the change would not tell, because late samples go to the new shard. If a check fails, the series are read and merged instead.
+//! An aggregation of a single selector is pushed down to where the samples are: to this node for the shards
+//! that it has, and otherwise to nodes that have them (`pushdown.rs`). The other replicas only report the
+//! series for which they have different samples.
+//!
+//! After a change of a tenant's shuffle shard size, a series can have samples in two shards, and must not be
+//! aggregated twice. If several nodes share an aggregation, each checks that its series are in the shards
+//! that writes use now, so that no other node has them. The time of the change would not be enough, because
+//! late samples go to the new shard. If a check fails, the series are read and merged instead.
 
 pub(crate) mod parts;
 
@@ -31,10 +34,10 @@ use tracing::Instrument as _;
 use crate::quotas::reads::Reads;
 use parts::Part;
 
-/// How many shards an incomplete answer names per reason.
+/// Maximum number of shards that a warning names per reason.
 const SHARDS_NAMED_MAX: usize = 8;
 
-/// Most series that may differ between replicas when they are aggregated.
+/// Maximum number of series that may differ between replicas in a pushed-down aggregation.
 const APART_MAX: usize = 10_000;
 
 /// Reads series from a quorum of replicas.
@@ -45,7 +48,7 @@ pub(crate) struct QuorumSource {
     pub(crate) reads: Arc<Reads>,
 }
 
-/// Stops a thread when its result is not needed any more.
+/// Stops a thread when its result is no longer needed.
 struct StopOnDrop(Arc<AtomicBool>);
 
 impl Drop for StopOnDrop {
@@ -107,7 +110,7 @@ impl SeriesSource for QuorumSource {
         series_max: usize,
         within: Within<'_, Moment>,
     ) -> Result<Option<PartialGroups>, FetchError> {
-        // Only a plain read can warn.
+        // Only a plain read can carry the warning about a restore.
         let readers = self
             .coordinator
             .readers(&selection.tenant)
@@ -129,7 +132,7 @@ impl SeriesSource for QuorumSource {
                 Ok(parts::ask(&self.cluster, &node, &part, within.moment).await)
             }
         });
-        // They come in the order of their nodes, so that sums are the same each time.
+        // The results are in node order, so that floating-point sums are reproducible.
         let parts = futures::future::try_join_all(parts).await?;
         let Some(parts) = parts.into_iter().collect::<Option<Vec<_>>>() else { return Ok(None) };
         let mut parts = parts.into_iter();
@@ -140,8 +143,8 @@ impl SeriesSource for QuorumSource {
 }
 
 impl QuorumSource {
-    /// Aggregates the series of shards that this node has. `None`: they must be read in the normal way, which also reports what is
-    /// wrong.
+    /// Aggregates the series of shards that this node has. `None` means that they must be read normally,
+    /// which also reports any error.
     pub(crate) async fn aggregate_here(
         &self,
         part: &Part,
@@ -156,7 +159,7 @@ impl QuorumSource {
         let (selection, members) = (selection.clone(), *members);
         let request = SelectRequest { selection, shards: Vec::new(), members, series_max, only: None };
         let request = Arc::new(request);
-        // Nobody waits for a rule.
+        // Rules are not interactive, so they use one thread.
         let threads = if age_max.is_zero() { self.replica.threads(&part.selection) } else { 1 };
         let parts = threads.min(shards.len().max(1));
         let mut shares: Vec<Vec<Others>> = (0..parts).map(|_| Vec::new()).collect();
@@ -190,16 +193,16 @@ impl QuorumSource {
     }
 }
 
-/// An aggregation of the series of some shards.
+/// The aggregation of some shards' series on one thread.
 struct Folding {
     fold: SeriesFold,
-    /// What other threads have aggregated.
+    /// The results of other threads.
     others: Vec<PartialGroups>,
     seen: HashSet<Fingerprint>,
     /// The shards that writes use, if other nodes aggregate some of the tenant's shards.
     written: Option<Subset>,
     metrics: HashSet<String>,
-    /// This node's samples of series of which other replicas have other samples.
+    /// This node's samples of the series that differ between replicas.
     apart: Vec<SeriesColumns>,
     differing: Differing,
 }
@@ -223,7 +226,7 @@ impl Folding {
             && self.written.as_ref().is_none_or(|written| written.shard_of(fingerprint) == shard)
     }
 
-    /// Reads shards from this node. `None`: they cannot be aggregated so.
+    /// Reads and aggregates shards of this node. Returns `None` if they cannot be aggregated this way.
     fn read(
         mut self,
         replica: &Replica,
@@ -259,7 +262,7 @@ impl Folding {
         Some(self)
     }
 
-    /// Both together; nothing, if one of them is nothing, or if a series is in both.
+    /// Combines two aggregations. Returns `None` if either failed, or if a series is in both.
     fn join(one: Option<Self>, other: Option<Self>) -> Option<Self> {
         let (mut one, other) = (one?, other?);
         if !one.seen.is_disjoint(&other.seen) {
@@ -274,7 +277,7 @@ impl Folding {
         Some(one)
     }
 
-    /// The groups of all series; nothing, if there are too many.
+    /// The groups of all series, or `None` if there are too many.
     fn finish(self) -> Option<PartialGroups> {
         let mut groups = self.fold.finish();
         self.others.iter().try_for_each(|other| groups.merge(other)).ok()?;
@@ -282,13 +285,13 @@ impl Folding {
     }
 }
 
-/// Whether none of the `asked` shards answered. If some did, a partial answer is still useful.
+/// Whether none of the `shards` that were asked responded. If some did, a partial result is still useful.
 pub(crate) fn nothing_answered(completeness: &Completeness, asked: usize) -> bool {
     let Completeness::Partial { missing } = completeness else { return false };
     missing.len() == asked && missing.iter().all(|shard| !shard.is_partly_read)
 }
 
-/// The time of which the archive did not give samples that were needed.
+/// The warning for the time range whose samples could not be read from the archive.
 pub(crate) fn describe_unread(series: &[SeriesColumns]) -> Option<String> {
     let (first, last) = series.iter().map(|series| series.left_out.unread).reduce(Unread::join)?.0?;
     let [first, last] = [first, last].map(|ms| jiff::Timestamp::from_millisecond(ms).unwrap_or_default());
@@ -298,7 +301,7 @@ pub(crate) fn describe_unread(series: &[SeriesColumns]) -> Option<String> {
     ))
 }
 
-/// The warning for a selection of which samples are still to be restored from the archive.
+/// The warning for a selection whose samples are still being restored from the archive.
 pub(crate) fn describe_restore(cluster: &Cluster, selection: &Selection) -> Option<String> {
     let before = cluster.restoring_before().filter(|before| selection.start < *before)?;
     let before = jiff::Timestamp::from_millisecond(before.0).unwrap_or_default();
@@ -307,7 +310,7 @@ pub(crate) fn describe_restore(cluster: &Cluster, selection: &Selection) -> Opti
     ))
 }
 
-/// What an answer does not cover, in one line per reason; nothing if it is complete.
+/// The warnings for the shards that a result lacks, one per reason. Empty if it is complete.
 pub(crate) fn describe_missing(completeness: &Completeness) -> Vec<String> {
     let Completeness::Partial { missing } = completeness else { return Vec::new() };
     let mut by_reason: BTreeMap<&str, Vec<u16>> = BTreeMap::new();

@@ -1,8 +1,9 @@
-//! Takes changed settings into force while the node runs: on SIGHUP, and on `POST /-/reload`.
+//! Reloads the settings while the node runs: on SIGHUP, and on `POST /-/reload`.
 //!
-//! The command line, the environment and the configuration file are read as at the start. If anything is invalid, nothing
-//! changes. Some settings count at once ([`APPLIED`]); for the others, the answer says that they need a restart. The web
-//! configuration, certificates and the cluster secret are files of their own, which the node follows anyway.
+//! The command line, the environment and the configuration file are read as at startup. If anything is
+//! invalid, nothing changes. Some settings apply at once ([`RELOADABLE`]); the response lists the others as
+//! needing a restart. The web configuration, certificates and the cluster secret are separate files, which
+//! the node watches anyway.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,14 +20,14 @@ use crate::access::door::Door;
 use crate::config::{APPLIED, Config, ConfigError, Listing};
 use crate::process::logging::LogLevel;
 
-/// Reads the settings again.
+/// A function that reads the settings again.
 pub(crate) type ReadSettings = dyn Fn() -> Result<Config, ConfigError> + Send + Sync;
 
-/// The parts of a node that take other settings while they run.
+/// Applies new settings to the running components.
 pub(crate) struct Reloader {
-    /// Held for a whole reload, so that the settings read last are those in force.
+    /// Locked for a whole reload, so that the settings read last are those in effect.
     read: Mutex<Box<ReadSettings>>,
-    /// What is in force; never locked while files are read.
+    /// The settings in effect. Never locked while files are read.
     now: Mutex<Config>,
     log_level: LogLevel,
     door: Door,
@@ -38,7 +39,7 @@ pub(crate) struct Reloader {
 }
 
 impl Reloader {
-    /// `now`: the settings in force.
+    /// Creates a reloader for the settings in effect.
     pub(crate) fn new(
         now: Config,
         (read, log_level): (Box<ReadSettings>, LogLevel),
@@ -72,7 +73,7 @@ impl Reloader {
         self.good_since.set(clock::unix_ms() / 1000);
     }
 
-    /// The settings in force as texts.
+    /// The settings in effect, as strings.
     pub(crate) fn listing(&self) -> Listing {
         self.now.lock().listing.clone()
     }
@@ -87,7 +88,7 @@ impl Reloader {
         self.good_since.get() * 1000
     }
 
-    /// How long the node still takes requests when it stops.
+    /// How long the node still accepts requests when it stops.
     pub(crate) fn shutdown_delay(&self) -> Duration {
         self.now.lock().shutdown_delay
     }
@@ -97,15 +98,16 @@ impl Reloader {
         Arc::clone(&self.memory_bytes_max)
     }
 
-    /// Bytes of moving shards that the node receives per second.
+    /// The rate limit for receiving shards that move to this node.
     pub(crate) fn moves_rate(&self) -> MovesRate {
         self.moves_rate.clone()
     }
 
-    /// Reads the settings, and takes those into force that can change.
+    /// Reads the settings, and applies the reloadable ones.
     ///
     /// # Errors
-    /// If they are invalid: then nothing has changed.
+    ///
+    /// If the settings are invalid. Nothing has changed then.
     pub(crate) fn reload(&self) -> Result<ReloadReport, ConfigError> {
         let read = self.read.lock();
         let new = read().inspect_err(|_| _ = self.is_good.set(0))?;
@@ -155,11 +157,11 @@ impl Reloader {
         Ok(report)
     }
 
-    /// Reloads on each SIGHUP, for ever.
+    /// Reloads on each SIGHUP. Never returns.
     pub(crate) async fn follow(self: Arc<Self>, mut hangup: Signal) {
         while hangup.recv().await.is_some() {
             let reloader = Arc::clone(&self);
-            // The file may be on a disk that is slow to answer.
+            // The file may be on a slow disk.
             let reloaded = tokio::task::spawn_blocking(move || reloader.reload()).await;
             if let Ok(Err(error)) = reloaded {
                 let error = format!("{:#}", anyhow::Error::new(error));

@@ -1,4 +1,4 @@
-//! A node's life: bind, open, join, serve, drain, close.
+//! The lifecycle of a node: bind the sockets, open the storage, join the cluster, serve, drain and close.
 
 use std::cell::LazyCell;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
@@ -60,19 +60,19 @@ use crate::reload::{ReadSettings, Reloader};
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// Pause between two attempts to write to a disk that failed; it doubles up to the largest.
 const DISK_PROBE_MIN: Duration = Duration::from_millis(500);
-/// Largest such pause.
+/// Maximum pause between two such attempts.
 const DISK_PROBE_MAX: Duration = Duration::from_secs(5);
 /// A node runs at least this long before it restarts itself.
 const STEADY_AFTER: Duration = Duration::from_secs(10);
-/// So many writes in a row must succeed.
+/// Number of consecutive writes that must succeed.
 const DISK_PROBES: u32 = 3;
 /// Questions of other nodes that may wait.
 const QUESTIONS_MAX: usize = 1024;
-/// Time between two warnings that strangers can use the API.
+/// Time between two warnings that the API needs no authentication.
 const WARN_EVERY: Duration = Duration::from_secs(3600);
-/// An address that belongs to nobody (RFC 5737): packets to it would go where all others go.
+/// A documentation address (RFC 5737), for finding the default route.
 const SOMEWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);
-/// How often the text of `/-/ready` is renewed while the storage opens.
+/// How often the text of `/-/ready` is updated while the storage opens.
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
 /// The sockets of a node, bound before anything else happens.
@@ -99,7 +99,7 @@ impl Listeners {
     }
 }
 
-/// The address from which this host reaches the other nodes. The system knows that without sending anything.
+/// The local address from which this host reaches the other nodes. No packet is sent to find it.
 fn own_address(join: &[String]) -> IpAddr {
     let others = join.iter().filter_map(|other| other.to_socket_addrs().ok()).flatten();
     let from = |to: SocketAddr| {
@@ -112,12 +112,12 @@ fn own_address(join: &[String]) -> IpAddr {
     others.chain([SOMEWHERE]).find_map(from).unwrap_or(Ipv4Addr::LOCALHOST.into())
 }
 
-/// Opens the data directory, and says how this node presents itself to the others.
+/// Opens the data directory, and builds the member record that this node presents to the others.
 fn identify(config: &Config, listeners: &Listeners) -> anyhow::Result<(DataDir, Member)> {
     let (id, zone) = (NodeId::new(&config.node_id)?, Zone::new(&config.zone)?);
     let data = DataDir::open(&config.data_dir, &id)?;
     let own_address = LazyCell::new(|| own_address(&config.join));
-    // Where other nodes reach a socket.
+    // The address at which other nodes reach a socket.
     let advertised = |socket: SocketAddr| {
         let address = match config.advertise {
             _ if socket.ip().is_loopback() => socket.ip(),
@@ -142,13 +142,13 @@ fn identify(config: &Config, listeners: &Listeners) -> anyhow::Result<(DataDir, 
     Ok((data, me))
 }
 
-/// Everything that lives as long as the node does.
+/// The state that lives as long as the node.
 struct Node {
     me: Member,
     data: DataDir,
     clock: Arc<Clock>,
     registry: Arc<Mutex<Registry>>,
-    /// For all requests together.
+    /// The memory budget of all requests.
     memory: Memory,
     audit: Audit,
     known: Arc<KnownSeries>,
@@ -202,7 +202,7 @@ pub(crate) async fn serve(
     // Health, readiness and metrics work already. The other nodes do not know this node yet.
     let opened = tokio::select! {
         opened = node.open(opening, |engine| {
-            // Before retention looks at anything.
+            // The archive must be attached before retention first runs.
             archive.iter().for_each(|(view, _)| engine.use_archive(Arc::clone(view) as _));
             node.start(engine, sockets, &config, reloader.moves_rate(), (&control, hangup))
         }) => opened,
@@ -262,14 +262,14 @@ fn engine_options(config: &Config, data: &DataDir, clock: &Arc<Clock>) -> Engine
     }
 }
 
-/// systemd waits until a node is ready before it starts what comes after it.
+/// Notifies systemd, which waits until a node is ready before it starts dependent units.
 fn tell_service_manager(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "cannot tell the service manager about this node's state");
     }
 }
 
-/// Reminds the operator for as long as strangers can use the API.
+/// Warns periodically while unauthenticated clients on other hosts can use the API.
 async fn warn_of_strangers(config: Config) {
     loop {
         if config.is_open() {
@@ -287,7 +287,7 @@ fn start_again() -> anyhow::Error {
     anyhow::Error::new(error).context("cannot restart this process")
 }
 
-/// Whether a disk error caused this, which may pass. RocksDB reports the reason only as text.
+/// Whether a possibly temporary disk error caused this error. RocksDB reports the reason only as text.
 fn is_disk_failure(error: &anyhow::Error) -> bool {
     let text = format!("{error:#}");
     ["Input/output error", "No space left on device", "Disk quota exceeded"]
@@ -303,7 +303,7 @@ fn why_http_ended(ended: Result<std::io::Result<()>, tokio::task::JoinError>) ->
     }
 }
 
-/// Cancels the opening of the storage when it is not needed any more.
+/// Cancels the opening of the storage when it is no longer needed.
 struct CancelOnDrop(OpenProgress);
 
 impl Drop for CancelOnDrop {
@@ -321,7 +321,7 @@ async fn close(engine: &Engine, cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 impl Node {
-    /// A node whose storage is still closed, and the handle that opens it.
+    /// Creates a node whose storage is still closed, and the handle that opens it.
     fn new(
         config: &Config,
         me: Member,
@@ -355,7 +355,7 @@ impl Node {
         (node, opening)
     }
 
-    /// Writes test samples, if that is wanted.
+    /// Starts the canary, if it is configured.
     fn canary(&self, config: &Config, ingest: &Ingest) -> Option<Task> {
         let tenant = config.canary.clone()?;
         let canary = Canary::new(tenant, self.me.id.clone(), ingest.clone(), &mut self.registry.lock());
@@ -391,7 +391,7 @@ impl Node {
         opened.context("cannot open the storage")?.context("cannot open the storage")
     }
 
-    /// Begins to join the cluster.
+    /// Starts to join the cluster.
     fn start(
         &self,
         engine: Engine,
@@ -493,7 +493,7 @@ impl Node {
         Ok(Endpoints { access, ingest, queries, alerting, operator })
     }
 
-    /// Serves clients once the node belongs to the cluster, for ever.
+    /// Serves clients once the node has joined the cluster. Never returns.
     async fn serve(&self, engine: &Engine, cluster: &Cluster) {
         let Doors { coordinator, replica } = cluster.joined().await;
         let reads = Arc::clone(&self.reads);
@@ -513,7 +513,7 @@ impl Node {
         std::future::pending().await
     }
 
-    /// Says at `/-/ready` that this node will stop.
+    /// Makes `/-/ready` report that this node will stop.
     fn turn_away(&self) {
         tell_service_manager(NotifyState::Stopping);
         self.life.send_if_modified(|life| {
@@ -527,14 +527,14 @@ impl Node {
     /// then be reopened.
     async fn can_go_on(&self, engine: &Engine, cluster: &Cluster) {
         let has_stopped = || engine.has_stopped() || cluster.has_log_failed();
-        // If a disk fails again and again, the node must still answer queries in between.
+        // If a disk fails repeatedly, the node must still serve queries in between.
         while !has_stopped() || self.started.elapsed() < STEADY_AFTER {
             tokio::time::sleep(DISK_PROBE_MIN).await;
         }
         self.disk_works().await;
     }
 
-    /// Waits until the disk has taken several durable writes in a row.
+    /// Waits until several consecutive durable writes succeed.
     async fn disk_works(&self) {
         let (mut pause, mut good) = (DISK_PROBE_MIN, 0);
         while good < DISK_PROBES {
@@ -549,7 +549,7 @@ impl Node {
         tracing::warn!("the disk accepts writes again; restarting this node to reopen its storage");
     }
 
-    /// Why the node's part in the cluster has ended.
+    /// Waits until the node's cluster tasks fail, and returns the reason.
     async fn failed(&self, running: &mut Running) -> anyhow::Error {
         let error = running.failed().await;
         self.outlast_disk(error).await
@@ -564,7 +564,7 @@ impl Node {
         let error = format!("{error:#}");
         tracing::error!(error, "the disk failed; this node restarts once the disk accepts writes again");
         self.life.send_if_modified(|life| {
-            // A node that serves keeps answering queries.
+            // A serving node keeps serving queries.
             let is_waiting = !matches!(life, Life::Serving(_) | Life::Stopping(_));
             if is_waiting {
                 *life = Life::Opening(format!("the disk failed: {error}"));
@@ -582,7 +582,7 @@ mod tests {
 
     use super::*;
 
-    /// `chaos-tests/tests/it/access/isolation.rs` asks all of them, and takes the list from that page.
+    /// `chaos-tests/tests/it/access/isolation.rs` reads this list and calls every endpoint in it.
     #[test]
     fn the_reference_has_every_endpoint() {
         let folder = tempfile::tempdir().expect("a folder");

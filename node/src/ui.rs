@@ -1,8 +1,8 @@
-//! The pages for people with a browser. `ui/` holds their sources; what these were built into is part of this program. If they
-//! were not built, there is one plain page.
+//! Serves the web UI, which is built from `ui/` and embedded in this program. If it was not built, a plain
+//! page is served instead.
 //!
-//! The pages hold no data and need no right: they ask the API for everything, as the caller that the browser shows.
-//! All their links are relative, so they also work below a path of a proxy.
+//! The files hold no data and need no permission: the UI calls the API with the browser's credentials. All
+//! its links are relative, so it also works below the path prefix of a proxy.
 
 use axum::Router;
 use axum::extract::Path;
@@ -17,20 +17,22 @@ use rust_embed::{Embed, EmbeddedFile};
 
 use crate::api::error::ApiError;
 
-/// What `npm run build` writes in `ui/`. Next to most files is the same one, compressed.
+/// The output of `npm run build` in `ui/`. Most files have a compressed copy.
 #[derive(Embed)]
 #[folder = "../ui/dist/pages"]
 #[allow_missing = true]
 struct Built;
 
 const PLAIN: &str = include_str!("ui/plain.html");
-/// Scripts, styles and requests of this server only. Forms are for the plain page.
+/// Content security policy: only this server's scripts, styles and requests. Forms are allowed for the plain
+/// page.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; \
                       connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'self'";
-/// For files whose names change with their content.
+/// Cache policy of files whose names change with their content.
 const FOR_EVER: &str = "public, max-age=31536000, immutable";
 
-/// The pages. Prometheus has its expression browser at `/graph` and `/query`: links in alerts lead there.
+/// The routes of the web UI. Links in alerts lead to `/graph` and `/query`, the paths of Prometheus's
+/// expression browser.
 pub(crate) fn routes() -> Router {
     Router::new()
         .route("/", get(front))
@@ -39,7 +41,7 @@ pub(crate) fn routes() -> Router {
         .route("/ui/{file}", get(part))
 }
 
-/// The page from which all others are reached.
+/// The single page of the web UI.
 async fn front(headers: HeaderMap) -> Response {
     let mut response = match Built::get("index.html") {
         Some(page) => respond("index.html", page, &headers, "no-cache"),
@@ -51,7 +53,7 @@ async fn front(headers: HeaderMap) -> Response {
     response
 }
 
-/// A script, a style or a picture.
+/// A script, style sheet or image.
 async fn part(Path(name): Path<String>, headers: HeaderMap) -> Result<Response, ApiError> {
     let path = format!("ui/{name}");
     let file = Built::get(&path).ok_or_else(|| ApiError::not_found(format!("there is no file {path}")))?;
@@ -62,7 +64,7 @@ fn respond(path: &str, file: EmbeddedFile, request: &HeaderMap, cached: &'static
     let hash: String = file.metadata.sha256_hash()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
     let accepts_brotli = list(request, ACCEPT_ENCODING).any(|coding| coding == "br");
     let compressed = Built::get(&format!("{path}.br")).filter(|_| accepts_brotli);
-    // Each form of a file has a tag of its own.
+    // Each encoding of a file has its own ETag.
     let tag = format!("\"{hash}{}\"", if compressed.is_some() { "-br" } else { "" });
     let is_known = list(request, IF_NONE_MATCH).any(|known| known.trim_start_matches("W/") == tag);
     let tag = HeaderValue::from_str(&tag).expect("hexadecimal digits");
@@ -84,7 +86,7 @@ fn respond(path: &str, file: EmbeddedFile, request: &HeaderMap, cached: &'static
     response
 }
 
-/// The parts of a header that is a list, without their weights.
+/// The elements of a list header, without their weights.
 fn list(headers: &HeaderMap, name: axum::http::HeaderName) -> impl Iterator<Item = &str> {
     let text = headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     text.split(',').map(|part| part.split(';').next().unwrap_or_default().trim())
@@ -106,7 +108,7 @@ mod tests {
     #[tokio::test]
     async fn files_are_compressed_and_sent_once() {
         let Some(name) = Built::iter().find(|name| name.ends_with(".js")) else {
-            // Without Node.js, this was compiled without pages.
+            // The crate was compiled without the web UI.
             let plain = get_it("/", (ACCEPT_ENCODING, "br")).await;
             assert!(
                 plain.status() == StatusCode::OK && plain.headers().contains_key(CONTENT_SECURITY_POLICY)

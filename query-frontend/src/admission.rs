@@ -1,4 +1,5 @@
-//! Admission of reads: a fair line for a number of places, and another one for those who run alone, because memory was short.
+//! Query admission: one fair queue limits concurrent reads, and a second one runs queries one at a time after
+//! they ran out of memory.
 
 use std::time::Duration;
 
@@ -8,50 +9,50 @@ use saturn_model::{Limits, Memory, TenantId};
 use crate::QueryError;
 use crate::line::{Line, LineIsFull, Place, Standing};
 
-/// How often a query that waits for memory checks whether there is enough.
+/// How often a query that waits for memory checks whether enough is free.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// On whose behalf a request reads.
+/// The tenants, limits and caller of a read request.
 #[derive(Clone, Debug)]
 pub struct Asker {
-    /// Whose data is asked for: at least one.
+    /// The tenants whose data is queried. Never empty.
     pub tenants: Vec<TenantId>,
-    /// Theirs.
+    /// The limits that apply to these tenants.
     pub limits: Limits,
-    /// Whether it comes before others that wait.
+    /// Whether the request goes ahead of other queued requests.
     pub is_critical: bool,
-    /// Who that is, for operators.
+    /// The caller's name, for the query log.
     pub by: String,
 }
 
-/// The lines of requests that read.
+/// The queues of read requests.
 pub(crate) struct Admission {
     line: Line,
-    /// For a query that ran out of memory beside other queries.
+    /// Queue for queries that ran out of memory while other queries were running.
     heavy: Line,
     memory: Memory,
 }
 
-/// Permission to read, until this is dropped.
+/// Permission to read. Dropping it admits the next request.
 pub struct Turn {
     _place: Place,
     _heavy: Option<Place>,
 }
 
 impl Admission {
-    /// `running` counts those that were let in.
+    /// Creates the queues. The gauge `running` counts admitted requests.
     pub(crate) fn new((running_max, queue_max): (usize, usize), running: Gauge, memory: Memory) -> Self {
         let heavy = Line::new((1, queue_max), Gauge::default());
         Self { line: Line::new((running_max, queue_max), running), heavy, memory }
     }
 
-    /// Waits for a place.
+    /// Waits until the request may run.
     pub(crate) async fn turn(&self, asker: &Asker) -> Result<Turn, QueryError> {
         Ok(Turn { _place: self.line.place(standing(asker)).await?, _heavy: None })
     }
 
-    /// For a request that ran out of memory beside others: waits until no other such request runs and half of the
-    /// memory is free.
+    /// Admits a request that ran out of memory: waits until no other such request runs and half of the memory
+    /// is free.
     pub(crate) async fn turn_of_heavy(&self, asker: &Asker) -> Result<Turn, QueryError> {
         let heavy = self.heavy.place(standing(asker)).await?;
         while self.memory.taken() > self.memory.bytes_max() / 2 {

@@ -1,9 +1,10 @@
-//! Remembers answers to range queries, so that a dashboard that refreshes computes its newest steps only.
+//! Results cache for range queries, so that a dashboard refresh computes only its newest steps.
 //!
-//! A step is taken from an earlier answer if no sample up to its time has changed since then. The source knows that: late samples,
-//! deletions and moved shards all count. Only complete answers are remembered.
+//! A cached step is used if no sample up to its time has changed since it was computed. The source reports
+//! such changes, including late samples, deletions and moved shards. Only complete results are cached.
 //!
-//! Of equal queries at the same time the first runs alone. The others wait for its answer, and then compute what has changed since.
+//! Identical concurrent queries are deduplicated: the first one runs, and the others wait for its result and
+//! then compute only the steps that have changed since.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -17,16 +18,16 @@ use tokio::sync::Semaphore;
 
 use crate::filters::LabelFilters;
 
-/// See the module's description. `M`: a moment of the source.
+/// Cached results of range queries. `M` is the source's read position.
 pub(crate) struct Answers<M> {
     known: Mutex<Cache<Question, Arc<Answer<M>>>>,
     running: Running,
 }
 
-/// The queries that run, by their first and last step. A semaphore closes when its query is over.
+/// The queries in flight, by cache key and first and last step. A semaphore closes when its query ends.
 type Running = Arc<Mutex<HashMap<(Question, (i64, i64)), Arc<Semaphore>>>>;
 
-/// Equal queries wait as long as this exists.
+/// Marks a query as in flight. Identical queries wait until the guard is dropped.
 pub(crate) struct First {
     running: Running,
     query: (Question, (i64, i64)),
@@ -50,22 +51,22 @@ pub(crate) struct Question {
     pub(crate) reads_raw_samples: bool,
     pub(crate) age_max: Duration,
     pub(crate) step_ms: i64,
-    /// Where the steps lie between two multiples of their distance.
+    /// Offset of the steps from the multiples of `step_ms`.
     pub(crate) phase_ms: i64,
     pub(crate) lookback_ms: i64,
 }
 
-/// What was answered, and when its samples were read.
+/// A cached result, and the position at which its samples were read.
 #[derive(Debug)]
 pub(crate) struct Answer<M> {
     pub(crate) moment: M,
     pub(crate) steps: Steps,
 }
 
-/// The results of some steps.
+/// The results of consecutive steps.
 #[derive(Clone, Debug)]
 pub(crate) struct Steps {
-    /// The first and the last one.
+    /// Timestamps of the first and the last step.
     pub(crate) steps: (i64, i64),
     /// Sorted by labels.
     pub(crate) series: Vec<SeriesColumns>,
@@ -73,12 +74,13 @@ pub(crate) struct Steps {
 }
 
 impl<M> Answers<M> {
-    /// They take at most so many bytes.
+    /// Creates a cache of at most `bytes_max` bytes.
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { known: Mutex::new(Cache::new(bytes_max)), running: Running::default() }
     }
 
-    /// Waits until no equal query runs. `None`: one did, and its answer may be known now.
+    /// Marks the query as in flight. If an identical query is in flight already, waits for its end and
+    /// returns `None`: its result may then be in the cache.
     pub(crate) async fn first(&self, question: &Question, steps: (i64, i64)) -> Option<First> {
         let query = (question.clone(), steps);
         let over = match self.running.lock().entry(query.clone()) {
@@ -88,7 +90,7 @@ impl<M> Answers<M> {
                 return Some(First { running: Arc::clone(&self.running), query });
             }
         };
-        // It has no permits, so this only ends when it closes.
+        // The semaphore has no permits, so this returns only when it closes.
         let _closed = over.acquire().await;
         None
     }
@@ -97,7 +99,8 @@ impl<M> Answers<M> {
         self.known.lock().get(question).map(Arc::clone)
     }
 
-    /// Remembers an answer instead of an earlier one to the same question. `bytes`: about what the series take.
+    /// Caches a result, replacing any result with the same key. `bytes` is the approximate size of the
+    /// series.
     pub(crate) fn remember(
         &self,
         question: Question,
@@ -108,7 +111,7 @@ impl<M> Answers<M> {
         let bytes = bytes
             + size_of::<Answer<M>>()
             + 2 * (size_of::<Question>() + question.text.len() + question.filters.bytes());
-        // The copy is made without the lock.
+        // The result is copied without holding the lock.
         let is_taken = self.known.lock().takes(bytes);
         if is_taken {
             let answer = Arc::new(Answer { moment, steps: steps() });
@@ -118,16 +121,18 @@ impl<M> Answers<M> {
 }
 
 impl Steps {
-    /// Those from `first` on and before `unchanged_before`, at most until `last`; nothing, if there are none.
+    /// Returns the cached steps from `first` to `last` that are earlier than `unchanged_before`, or `None` if
+    /// there are none.
     ///
-    /// If there are annotations and the range is another one, the last step is left to be computed, which can confirm them.
+    /// If the result has annotations and the range differs, the last step is left out, so that computing it
+    /// can confirm the annotations.
     pub(crate) fn part(
         &self,
         (first, last): (i64, i64),
         step_ms: i64,
         unchanged_before: TimestampMs,
     ) -> Option<Self> {
-        // The last step that still holds.
+        // The last step that is still valid.
         let mut unchanged = unchanged_before.0.saturating_sub(1).min(self.steps.1).min(last);
         let is_same_range = (first, last) == self.steps && unchanged == last;
         if !is_same_range && !self.annotations.is_empty() {
@@ -149,7 +154,7 @@ impl Steps {
     }
 }
 
-/// Adds steps that are later than all others. Both are sorted by labels.
+/// Appends the steps of `later` to the series of `earlier`. Both are sorted by labels.
 pub(crate) fn join(earlier: Vec<SeriesColumns>, later: Vec<SeriesColumns>) -> Vec<SeriesColumns> {
     let mut joined = Vec::with_capacity(earlier.len().max(later.len()));
     let mut later = later.into_iter().peekable();

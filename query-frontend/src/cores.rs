@@ -1,7 +1,7 @@
-//! The cores that queries are evaluated on, and the memory that holds their results, shared by all of them.
+//! Parallel query evaluation: the threads and the result memory that all queries share.
 //!
-//! A query always has its own thread. For parts that can run in parallel it takes idle cores, without waiting. So
-//! a busy node evaluates each query on one core, and nested parts cannot block.
+//! Every query has its own thread. For work that can run in parallel it borrows idle threads, without waiting
+//! for any. A busy node therefore evaluates each query on one core, and nested parallel work cannot deadlock.
 
 use std::num::NonZero;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,11 +10,11 @@ use std::thread;
 use saturn_model::Memory;
 use saturn_promql::Executor;
 
-/// Least work for a parallel part, in samples and steps. It takes some hundred microseconds; starting a thread
-/// takes a few tens.
+/// Minimum work of a parallel task, in samples and steps. It takes a few hundred microseconds; starting a
+/// thread takes a few tens.
 const WORK_PER_PART_MIN: usize = 1 << 17;
 
-/// Threads for parts of queries.
+/// Runs the parallel tasks of queries on additional threads.
 #[derive(Debug)]
 pub(crate) struct Cores {
     threads_max: usize,
@@ -23,7 +23,7 @@ pub(crate) struct Cores {
     memory: Memory,
 }
 
-/// Threads that were taken, given back on drop.
+/// Borrowed threads, which are returned on drop.
 struct Taken<'a> {
     cores: &'a Cores,
     threads: usize,
@@ -77,7 +77,7 @@ impl Executor for Cores {
         thread::scope(|scope| {
             for _ in 0..taken.threads {
                 let helper = thread::Builder::new().name("saturn-query".into());
-                // Without a thread, this one does the work.
+                // If no thread can be started, the current thread does the work.
                 if helper.spawn_scoped(scope, run_what_is_left).is_err() {
                     break;
                 }

@@ -1,45 +1,45 @@
-//! Why a query has no answer.
+//! Query errors.
 
 use saturn_model::OutOfMemory;
 
-/// Why a query has no answer.
+/// The reason why a query failed.
 #[derive(Debug, thiserror::Error)]
 pub enum QueryError {
-    /// The text or a parameter is wrong; `parameter` names it.
+    /// The query or another parameter is invalid.
     #[error("invalid parameter {parameter:?}: {reason}")]
     Invalid {
         /// Name of the HTTP parameter.
         parameter: &'static str,
-        /// What is wrong with it.
+        /// Description of the problem.
         reason: String,
     },
-    /// The combination of parameters is wrong.
+    /// The combination of start, end and step is invalid.
     #[error("{0}")]
     InvalidRange(String),
     /// The evaluation failed, or a limit stopped it.
     #[error("{0}")]
     Execution(String),
-    /// It took longer than allowed.
+    /// The query exceeded its timeout.
     #[error("query timed out in {stage} (parameter timeout, or tenant setting query_timeout)")]
     Timeout {
-        /// Where it was.
+        /// The stage in which the timeout expired.
         stage: &'static str,
     },
-    /// The node has too little memory for the query, even without other heavy queries beside it.
+    /// The node has too little memory for the query, even when no other heavy query runs.
     #[error(transparent)]
     OutOfMemory(#[from] OutOfMemory),
-    /// Too many queries wait already.
+    /// The query queue is full.
     #[error("too many queries: {running_max} are running and {queue_max} are waiting; try again later")]
     Overloaded {
-        /// How many may run.
+        /// Maximum number of running queries.
         running_max: usize,
-        /// How many may wait.
+        /// Maximum number of queued queries.
         queue_max: usize,
     },
-    /// The data cannot be reached now.
+    /// The data is temporarily unavailable.
     #[error("{0}")]
     Unavailable(String),
-    /// A defect of this program.
+    /// A bug in Saturn.
     #[error("{0}")]
     Internal(String),
 }

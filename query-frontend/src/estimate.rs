@@ -1,7 +1,7 @@
-//! What a query is going to read: an estimate from the index, without a look at samples.
+//! Query cost estimates, computed from the index without reading samples.
 //!
-//! People ask for it (`saturnctl query explain`). The frontend does, too, if memory is short: a query that does not fit beside others
-//! waits until it runs alone.
+//! `saturnctl query explain` shows them. The frontend also uses them under memory pressure: a query that does
+//! not fit beside the running ones waits until it can run alone.
 
 use saturn_model::{Estimate, Matcher, TimestampMs};
 use saturn_promql::ast::Expr;
@@ -11,36 +11,38 @@ use crate::QueryError;
 use crate::fetch::selections;
 use crate::frontend::{Frontend, QueryRequest, SeriesSource, params, parse};
 
-/// While so little of the memory is taken, nobody estimates: a part of all.
+/// Queries are not estimated while at most one part in this many of the memory is in use.
 const FREE_PART: usize = 4;
 
-/// What a query is going to read.
+/// The estimated reads and duration of a query.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// One for each selector and tenant.
     pub reads: Vec<PlannedRead>,
-    /// How long it is going to take, in seconds, at the pace of the latest queries. `None`: there were none.
+    /// Expected duration in seconds, based on the throughput of recent queries. `None` if there were none.
     pub seconds: Option<f64>,
 }
 
-/// What a selector is going to read.
+/// The estimated read of one selector.
 #[derive(Clone, Debug)]
 pub struct PlannedRead {
-    /// As PromQL writes it.
+    /// The selector in PromQL syntax.
     pub selector: String,
-    /// The first and the last time of its samples.
+    /// The time range of its samples, both ends included.
     pub range: (TimestampMs, TimestampMs),
-    /// How much that is.
+    /// The number of series and samples.
     pub estimate: Estimate,
-    /// What the query holds of it. Nothing of a selector that is aggregated while it is read.
+    /// Memory that the query needs for these samples. Zero for a selector that is aggregated while it is
+    /// read.
     pub bytes: u64,
 }
 
 impl<S: SeriesSource> Frontend<S> {
-    /// Estimates what a query is going to read.
+    /// Estimates the reads of a query.
     ///
     /// # Errors
-    /// If the query is wrong, or this node has no data to judge by.
+    ///
+    /// If the query is invalid, or this node has no data to base an estimate on.
     pub async fn explain(&self, request: &QueryRequest) -> Result<Plan, QueryError> {
         let (params, expr) = (params(request)?, parse(request)?);
         let _turn = self.turn(&request.asker).await?;
@@ -54,7 +56,7 @@ impl<S: SeriesSource> Frontend<S> {
         Ok(Plan { reads, seconds })
     }
 
-    /// Whether a query does not fit into what others have left of the memory.
+    /// Whether a query needs more memory than other requests have left free.
     pub(crate) async fn is_too_much_now(&self, request: &QueryRequest, query: (&Expr, &EvalParams)) -> bool {
         let (taken, max) = (self.memory.taken(), self.memory.bytes_max());
         if taken <= max / FREE_PART {
@@ -106,7 +108,7 @@ mod tests {
         Asker, Detail, EarlierAnswers, FetchError, Fetched, LabelFilters, QueryTime, Settings, Within,
     };
 
-    /// Has nothing, but seems to have so many samples. Counts reads.
+    /// An empty source that estimates the given number of samples and counts its reads.
     struct Source(u64, AtomicUsize);
 
     impl SeriesSource for Source {
@@ -140,7 +142,7 @@ mod tests {
         }
     }
 
-    /// How often the source was read while others held most of the memory, and after that.
+    /// Returns the number of reads while other requests held most of the memory, and the total afterwards.
     async fn reads(samples: u64) -> (usize, usize) {
         let (memory, source) = (Memory::new(1_000_000), Arc::new(Source(samples, AtomicUsize::new(0))));
         let frontend =

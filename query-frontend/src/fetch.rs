@@ -37,7 +37,7 @@ pub(crate) fn selections(query: &QueryRequest, selector: &SelectorRequest) -> Ve
 }
 
 impl<S: SeriesSource> Frontend<S> {
-    /// Fetches everything that the evaluation will ask for, all selectors at once.
+    /// Fetches the data of all selectors of the expression concurrently.
     pub(crate) async fn fetch(
         &self,
         query: &QueryRequest,
@@ -56,7 +56,7 @@ impl<S: SeriesSource> Frontend<S> {
             Prefetched { _budget: Arc::clone(&budget), series: Vec::new(), aggregates: Vec::new() };
         let mut missing = Vec::new();
         let mut samples = 0;
-        // The first that fails ends the others.
+        // The first error cancels the other fetches.
         let all = futures::future::try_join_all(fetches).await.map_err(|e| match e {
             FetchError::TooManySamples => too_many_samples(&e, query.asker.limits.query_samples_max),
             FetchError::TooLarge(_) => QueryError::Execution(e.to_string()),

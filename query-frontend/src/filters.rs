@@ -36,7 +36,7 @@ impl LabelFilters {
         self.alternatives.iter().map(move |filter| [selector, filter].concat())
     }
 
-    /// About how much memory the filters take.
+    /// Approximate memory size of the filters.
     pub(crate) fn bytes(&self) -> usize {
         let bytes = |matcher: &Matcher| size_of::<Matcher>() + matcher.name().len() + matcher.value().len();
         self.alternatives.iter().flatten().map(bytes).sum()

@@ -1,7 +1,8 @@
-//! The frontend: admission, plan, fetch, evaluation.
+//! Query execution: admission, results cache, fetch and evaluation.
 //!
-//! If a query runs out of memory beside other queries, it frees what it has and runs again when others are done.
-//! Evaluation runs off the async threads unless it is quick, on several cores if some are idle, and stops when the caller is gone.
+//! A query that runs out of memory while others are running frees its memory and is retried when they are
+//! done. Evaluation runs off the async threads unless it is cheap, uses idle cores, and is cancelled when the
+//! client disconnects.
 
 use std::future::Future;
 use std::num::NonZero;
@@ -32,37 +33,38 @@ use crate::filters::LabelFilters;
 use crate::journal::{Journal, QueryEntry};
 use crate::metrics::{Metrics, Outcome};
 
-/// Most steps of a range query: Prometheus's number, which its error message names.
+/// Maximum number of steps of a range query, as in Prometheus.
 const STEPS_MAX: i128 = 11_000;
-/// How many warnings, and how many infos, an answer carries (Prometheus's number).
+/// Maximum number of warnings, and of infos, in a response, as in Prometheus.
 const ANNOTATIONS_MAX: usize = 10;
 
-/// Younger samples are all there, however short they are kept.
+/// Samples younger than this are never downsampled, whatever the retention.
 const SURELY_WHOLE_MS: i64 = 24 * 3_600_000;
 
-/// An evaluation of so many values takes less than a tenth of a millisecond.
+/// An evaluation of this many values takes less than 0.1 ms.
 const COST_QUICK: u64 = 10_000;
 
-/// Prometheus's words.
+/// Prometheus's error message.
 const TOO_MANY_SAMPLES: &str = "query processing would load too many samples into memory in query execution";
 
-/// Where series come from: the merged answer of the shards' replicas.
+/// The source of series for queries: the merged responses of the shards' replicas.
 pub trait SeriesSource: Send + Sync + 'static {
-    /// When a read began, for [`SeriesSource::begin`] of later ones.
+    /// The position at which a read began, which [`SeriesSource::begin`] compares with later reads.
     type Moment: Send + Sync + 'static;
 
-    /// Begins a read. Samples of the tenants before the returned time are the same as in an earlier read; `None`: that is not known.
+    /// Begins a read. Also returns the time before which the tenants' samples are unchanged since the
+    /// `earlier` read, if that is known.
     fn begin(
         &self,
         tenants: &[TenantId],
         earlier: Option<&Self::Moment>,
     ) -> impl Future<Output = (Self::Moment, Option<TimestampMs>)> + Send;
 
-    /// Whether later reads can be compared with one that began at this moment.
+    /// Whether later reads can be compared with this position.
     fn is_known(moment: &Self::Moment) -> bool;
 
-    /// All series that match, with their samples in the selection's range, which are charged to the query's budget
-    /// while they come.
+    /// Returns all matching series with their samples in the selection's range. Samples are charged to the
+    /// query's budget as they arrive.
     fn select(
         &self,
         selection: Selection,
@@ -70,11 +72,11 @@ pub trait SeriesSource: Send + Sync + 'static {
         within: Within<'_, Self::Moment>,
     ) -> impl Future<Output = Result<Fetched, FetchError>> + Send;
 
-    /// About how much a selection is. `None`: the source cannot tell.
+    /// Estimates the size of a selection. Returns `None` if the source cannot.
     fn estimate(&self, selection: Selection) -> impl Future<Output = Option<Estimate>> + Send;
 
-    /// Aggregates all matching series, if the source can do that where the samples are and can reach all of them.
-    /// Otherwise returns `None`, and the selector is read.
+    /// Aggregates all matching series on the nodes that store them. Returns `None` if that is not possible
+    /// for all of them; the caller then reads the series.
     fn aggregate(
         &self,
         selection: Selection,
@@ -84,11 +86,11 @@ pub trait SeriesSource: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<PartialGroups>, FetchError>> + Send;
 }
 
-/// The query to which a read belongs.
+/// The properties of a query that apply to each of its reads.
 pub struct Within<'a, M> {
-    /// What it may hold.
+    /// The query's sample and memory budget.
     pub budget: &'a Arc<SampleBudget>,
-    /// When it began, if others may be compared with it.
+    /// The query's read position, if its result may be cached.
     pub moment: Option<&'a M>,
     /// See [`QueryRequest::age_max`].
     pub age_max: Duration,
@@ -102,19 +104,19 @@ impl<M> Clone for Within<'_, M> {
 
 impl<M> Copy for Within<'_, M> {}
 
-/// What a source found.
+/// The series that a source returned.
 #[derive(Debug, Default)]
 pub struct Fetched {
     /// The series, each with times strictly ascending.
     pub series: Vec<SeriesColumns>,
-    /// What the answer does not cover, one text per shard; empty when it is complete.
+    /// One message for each shard that the result does not cover. Empty if the result is complete.
     pub missing: Vec<String>,
 }
 
-/// Why a source could not answer.
+/// The reason why a source could not return series.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FetchError {
-    /// The selection is over a limit; the text names it.
+    /// The selection exceeds the limit that the message names.
     #[error("{0}")]
     TooLarge(String),
     /// The query's budget is used up.
@@ -123,22 +125,22 @@ pub enum FetchError {
     /// The node needs its memory for other requests.
     #[error(transparent)]
     OutOfMemory(#[from] OutOfMemory),
-    /// The data cannot be reached now.
+    /// The data is temporarily unavailable.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// The bounds of the frontend as a whole (those of a tenant are [`Limits`]).
+/// Limits of the frontend as a whole. Tenant limits are in [`Limits`].
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// How many queries run at once.
+    /// Maximum number of concurrent queries.
     pub concurrency_max: usize,
-    /// How many queries may wait for their turn.
+    /// Maximum number of queued queries.
     pub queue_max: usize,
     /// Maximum number of threads that evaluate one query, and the approximate number for all queries while few
     /// run.
     pub evaluation_threads_max: NonZero<usize>,
-    /// How much memory remembered answers may take.
+    /// Maximum size of the results cache.
     pub answers_bytes_max: usize,
 }
 
@@ -154,41 +156,41 @@ impl Default for Settings {
     }
 }
 
-/// A query as it came in.
+/// A PromQL query and its options.
 #[derive(Clone, Debug)]
 pub struct QueryRequest {
-    /// For whom.
+    /// The tenants, limits and caller.
     pub asker: Asker,
-    /// PromQL.
+    /// The PromQL expression.
     pub text: String,
-    /// When it is evaluated.
+    /// The evaluation time or range.
     pub time: QueryTime,
-    /// How long it may take; capped by the tenant's limit.
+    /// The requested timeout, which the tenant's limit caps.
     pub timeout: Option<Duration>,
     /// How far an instant selector looks back, in milliseconds; Prometheus's default of 5 m if not given.
     pub lookback_ms: Option<i64>,
-    /// Whether steps may come from an earlier answer.
+    /// Whether the results cache is used.
     pub answers: EarlierAnswers,
-    /// Samples that came within this time may be missing, which makes it cheaper.
+    /// Samples written within this time may be missing from the result, which makes the query cheaper.
     pub age_max: Duration,
-    /// Which samples are read.
+    /// Whether downsampled data may be read.
     pub detail: Detail,
     /// Restricts every selector of the query.
     pub filters: LabelFilters,
 }
 
-/// Which samples a query reads.
+/// The choice between downsampled data and raw samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Detail {
-    /// Kept ones where they give the same answer.
+    /// Downsampled data where it gives the same result.
     #[default]
     Enough,
-    /// All.
+    /// Raw samples only.
     Everything,
 }
 
 impl Detail {
-    /// What a selection may tell its source of how its samples are looked at.
+    /// The evaluation windows that a selection passes to its source.
     pub(crate) fn windows(self, hints: SelectorHints) -> Option<Windows> {
         match self {
             Self::Enough => hints.windows,
@@ -199,19 +201,20 @@ impl Detail {
     }
 }
 
-/// Whether steps may come from an earlier answer. They are the same; only statistics and traces differ.
+/// Whether a query uses the results cache. The result is the same either way; only statistics and traces
+/// differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlierAnswers {
-    /// Where no sample has changed.
+    /// Cached steps are used if their samples are unchanged.
     Used,
-    /// Everything is computed anew.
+    /// All steps are computed.
     Ignored,
 }
 
 /// The times at which a query is evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueryTime {
-    /// Once.
+    /// An instant query.
     Instant(TimestampMs),
     /// At each step from start to end, both included.
     Range {
@@ -224,40 +227,40 @@ pub enum QueryTime {
     },
 }
 
-/// The answer to a query.
+/// The result of a query, with annotations and statistics.
 #[derive(Debug)]
 pub struct QueryAnswer {
     /// The result.
     pub value: Value,
-    /// Warnings of the evaluation that the user should act on, with their places in the query.
+    /// Warnings that the user should act on, with their positions in the query.
     pub warnings: Vec<String>,
-    /// Other remarks of the evaluation.
+    /// Informational annotations.
     pub infos: Vec<String>,
-    /// What the answer does not cover; empty when it is complete. An incomplete answer must not be cached,
-    /// and must neither fire nor resolve an alert.
+    /// The data that the result does not cover. Empty if the result is complete. An incomplete result must
+    /// not be cached, and must neither fire nor resolve an alert.
     pub missing: Vec<String>,
-    /// Where its time went.
+    /// Duration of each stage.
     pub timings: QueryTimings,
-    /// How much data it looked at.
+    /// Number of samples read.
     pub samples: SampleStats,
-    /// What holds the result: to be dropped with it.
+    /// The memory reservation of the result. Drop both together.
     pub memory: TakenMemory,
 }
 
-/// Where a query's time went.
+/// Duration of each stage of a query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueryTimings {
-    /// Waiting for its turn.
+    /// Waiting in the queue.
     pub queue: Duration,
     /// Reading the series.
     pub preparation: Duration,
     /// Evaluating the expression, the sorting of its result included.
     pub evaluation: Duration,
-    /// All of it.
+    /// The whole query.
     pub total: Duration,
 }
 
-/// Answers queries over a source.
+/// Executes PromQL queries over a [`SeriesSource`].
 pub struct Frontend<S: SeriesSource> {
     pub(crate) source: Arc<S>,
     answers: Answers<S::Moment>,
@@ -279,7 +282,7 @@ impl Drop for CancelOnDrop {
 
 /// The fetched data of each request, as the evaluation reads it.
 pub(crate) struct Prefetched {
-    /// Holds the series.
+    /// The memory reservation of the series.
     pub(crate) _budget: Arc<SampleBudget>,
     pub(crate) series: Vec<(SelectorRequest, Arc<[SeriesColumns]>)>,
     pub(crate) aggregates: Vec<(SelectorAggregate, Arc<PartialGroups>)>,
@@ -300,7 +303,7 @@ impl Source for Prefetched {
 }
 
 impl Prefetched {
-    /// Where too little is left of old times.
+    /// The time ranges that have only downsampled data, and their resolutions.
     fn resolutions(&self) -> Resolutions {
         let mut all = Resolutions::NONE;
         let series = self.series.iter().flat_map(|(_, series)| series.iter());
@@ -309,29 +312,29 @@ impl Prefetched {
     }
 }
 
-/// A query that makes sense.
+/// A parsed and validated query.
 struct Planned<'a> {
     request: &'a QueryRequest,
     expr: Expr,
     params: EvalParams,
-    /// If earlier answers to it may be used.
+    /// Set if the results cache may be used.
     question: Option<Question>,
     begin: tokio::time::Instant,
     deadline: tokio::time::Instant,
 }
 
-/// What came of a query's steps.
+/// The result of fetching and evaluating some steps.
 struct Computed {
     result: QueryResult,
     missing: Vec<String>,
     /// Whether windows were widened. Such steps depend on later samples, so they are not cached.
     is_approximate: bool,
-    /// When the series were there.
+    /// The time at which the fetch ended.
     prepared: tokio::time::Instant,
 }
 
 impl Computed {
-    /// All steps are known.
+    /// The empty result for a query whose steps are all cached.
     fn nothing(annotations: Annotations) -> Self {
         let result =
             QueryResult { value: Value::Matrix(Vec::new()), annotations, samples: SampleStats::default() };
@@ -339,7 +342,7 @@ impl Computed {
     }
 }
 
-/// The key of a range query in the results cache, if its steps are the same in every query that has them.
+/// The key of a range query in the results cache. `None` if the value of a step depends on the query's range.
 fn cache_key(request: &QueryRequest, expr: &Expr, params: &EvalParams) -> Option<Question> {
     // Without `..`: a new field of the request must either join the key or be named here as having no effect on the result.
     let QueryRequest {
@@ -375,7 +378,7 @@ fn count((first, last): (i64, i64), step_ms: i64) -> u64 {
 }
 
 impl<S: SeriesSource> Frontend<S> {
-    /// A frontend over `source`. Queries leave a part of `memory` to other requests.
+    /// Creates a frontend. Queries leave a part of `memory` to other requests.
     pub fn new(source: Arc<S>, settings: Settings, memory: &Memory, registry: &mut Registry) -> Self {
         let (memory, metrics) = (memory.where_others_come_first(), Metrics::new(registry));
         let bounds = (settings.concurrency_max, settings.queue_max);
@@ -390,18 +393,18 @@ impl<S: SeriesSource> Frontend<S> {
         }
     }
 
-    /// Admission for a request that reads without PromQL.
+    /// Admits a request that reads without PromQL.
     pub async fn turn(&self, asker: &Asker) -> Result<Turn, QueryError> {
         let turn = tokio::time::timeout(asker.limits.query_timeout, self.admission.turn(asker));
         turn.await.map_err(|_| QueryError::Timeout { stage: "the queue" })?
     }
 
-    /// What such a request may hold while it reads.
+    /// Creates the sample and memory budget of a read request.
     pub fn budget(&self, limits: &Limits) -> Arc<SampleBudget> {
         Arc::new(SampleBudget::new(limits.query_samples_max, limits.query_memory_max, &self.memory))
     }
 
-    /// The whole life of a query.
+    /// Executes a query, and records it in the query log and the metrics.
     pub async fn query(&self, request: QueryRequest) -> Result<QueryAnswer, QueryError> {
         let started = Instant::now();
         let range = match request.time {
@@ -427,12 +430,12 @@ impl<S: SeriesSource> Frontend<S> {
         answer
     }
 
-    /// The queries that run, and those that ended lately, the latest first.
+    /// Returns the running and the recent queries, newest first.
     pub fn entries(&self) -> Vec<QueryEntry> {
         self.journal.entries()
     }
 
-    /// Ends a query by its number. Whether it was running.
+    /// Cancels a query by its number. Returns whether it was running.
     pub fn kill(&self, number: u64) -> bool {
         self.journal.kill(number)
     }
@@ -509,7 +512,7 @@ impl<S: SeriesSource> Frontend<S> {
         Ok(QueryAnswer { value, warnings, infos, missing, timings, samples, memory })
     }
 
-    /// Begins to read. Gives the first steps of a query, as far as an earlier answer has them and they have not changed.
+    /// Begins the read. Also returns the first steps of the query that are cached and still valid.
     async fn begin(&self, question: &Question, params: &EvalParams) -> (S::Moment, Option<Steps>) {
         let asked = steps(params);
         self.metrics.steps.inc_by(count(asked, params.step_ms));
@@ -548,8 +551,8 @@ impl<S: SeriesSource> Frontend<S> {
         self.compute(query, query.params.clone(), moment).await
     }
 
-    /// Reads and evaluates. Where only a few samples of each period are left and the steps lie between, it reads what those steps
-    /// look at instead.
+    /// Fetches and evaluates. If some steps fall between the periods of downsampled data, fetches again with
+    /// the wider windows that these steps need.
     async fn compute(
         &self,
         query: &Planned<'_>,
@@ -576,7 +579,8 @@ impl<S: SeriesSource> Frontend<S> {
         Ok(Computed { result, missing, is_approximate, prepared })
     }
 
-    /// Evaluates, off the async threads if that may take a while, and stops if the caller is gone.
+    /// Evaluates the expression, off the async threads unless it is cheap. Dropping the future cancels the
+    /// evaluation.
     async fn evaluate(
         &self,
         expr: Expr,
@@ -589,7 +593,7 @@ impl<S: SeriesSource> Frontend<S> {
         let is_quick = cost_of(&expr, &params, &source) <= COST_QUICK;
         let evaluation =
             move || evaluate_on(&*cores, &expr, &params, &source, &|| cancelled.load(Ordering::Relaxed));
-        // To wake another thread takes longer than most evaluations.
+        // Waking another thread takes longer than most evaluations.
         let result = if is_quick {
             catch_unwind(AssertUnwindSafe(evaluation)).map_err(|_| "it panicked".to_owned())
         } else {
@@ -609,11 +613,11 @@ impl<S: SeriesSource> Frontend<S> {
     }
 }
 
-/// About how many values an evaluation looks at.
+/// Approximate number of values that an evaluation processes.
 fn cost_of(expr: &Expr, params: &EvalParams, source: &Prefetched) -> u64 {
     fn parts(expr: &Expr) -> u64 {
         let own = match expr.kind {
-            // It has steps of its own.
+            // A subquery has its own steps.
             ExprKind::Subquery(_) => u64::MAX,
             _ => 1,
         };
@@ -628,7 +632,7 @@ fn cost_of(expr: &Expr, params: &EvalParams, source: &Prefetched) -> u64 {
     parts(expr).saturating_mul(vectors.saturating_add(samples as u64))
 }
 
-/// Names the limit, which Prometheus's words do not.
+/// Adds the name and value of the limit to Prometheus's error message.
 pub(crate) fn too_many_samples(error: &impl std::fmt::Display, max: usize) -> QueryError {
     QueryError::Execution(format!(
         "{error}: the limit is {max} (tenant setting query_samples_max); select fewer series, or a shorter time"
@@ -641,7 +645,7 @@ pub(crate) fn parse(request: &QueryRequest) -> Result<Expr, QueryError> {
         .map_err(|e| QueryError::Invalid { parameter: "query", reason: e.to_string() })
 }
 
-/// Checks the times as Prometheus's API does, in its words.
+/// Validates the time parameters, with the error messages of Prometheus.
 pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
     let mut params = match request.time {
         QueryTime::Instant(time) => EvalParams::instant(time),
@@ -682,7 +686,7 @@ pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
     Ok(params)
 }
 
-/// About how much memory a result takes.
+/// Approximate memory size of a result.
 fn bytes_of(value: &Value) -> usize {
     match value {
         Value::Scalar { .. } => 0,

@@ -1,4 +1,4 @@
-//! Which queries run, and which have ended lately: how long they took, and how much they read.
+//! Query log: the running and recent queries of this node, with their durations and sample counts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,42 +11,42 @@ use tokio::sync::Notify;
 
 use crate::admission::Asker;
 
-/// Ended queries that are kept.
+/// Number of finished queries that the log keeps.
 const ENDED_MAX: usize = 2000;
-/// Of the text of an ended query, so many characters are kept.
+/// Query strings are truncated to this many characters.
 const TEXT_CHARS_MAX: usize = 1000;
 
-/// A query that runs, or that has ended.
+/// A running or finished query.
 #[derive(Clone, Debug)]
 pub struct QueryEntry {
-    /// Its number on this node.
+    /// Sequence number on this node.
     pub number: u64,
-    /// Who asked.
+    /// The caller's name.
     pub by: String,
-    /// Whose data was asked for.
+    /// The queried tenants.
     pub tenants: Vec<TenantId>,
-    /// PromQL.
+    /// The PromQL expression.
     pub text: String,
-    /// From the first to the last step.
+    /// Time from the first to the last step.
     pub range: Duration,
-    /// When it came.
+    /// Arrival time.
     pub began: Instant,
-    /// How it ended; `None` while it runs.
+    /// The outcome, or `None` while the query runs.
     pub end: Option<QueryEnd>,
 }
 
-/// How a query ended.
+/// The outcome of a finished query.
 #[derive(Clone, Debug)]
 pub struct QueryEnd {
-    /// How long it took, the time in the queue included.
+    /// Duration, including the time in the queue.
     pub took: Duration,
-    /// Samples that it read.
+    /// Number of samples read.
     pub samples: u64,
-    /// Why there is no answer.
+    /// The error message, if the query failed.
     pub error: Option<String>,
 }
 
-/// See the module's description. Clones share everything.
+/// The running and recent queries. Clones share the same log.
 #[derive(Clone, Default)]
 pub(crate) struct Journal(Arc<Entries>);
 
@@ -54,16 +54,16 @@ pub(crate) struct Journal(Arc<Entries>);
 struct Entries {
     next: AtomicU64,
     running: Mutex<BTreeMap<u64, (QueryEntry, Arc<Notify>)>>,
-    /// The latest last.
+    /// Oldest first.
     ended: Mutex<VecDeque<QueryEntry>>,
 }
 
-/// A query that runs, until this is dropped.
+/// A running query. Dropping it moves the entry to the finished queries.
 pub(crate) struct Running {
     journal: Journal,
     number: u64,
     killed: Arc<Notify>,
-    /// Samples that it read, and why there is no answer.
+    /// Number of samples read, and the error message if the query failed.
     end: Option<(u64, Option<String>)>,
 }
 
@@ -84,14 +84,14 @@ impl Journal {
         Running { journal: self.clone(), number, killed, end: None }
     }
 
-    /// All that run, and all that ended lately, the latest first.
+    /// Returns the running and then the finished queries, newest first.
     pub(crate) fn entries(&self) -> Vec<QueryEntry> {
         let running = self.0.running.lock();
         let ended = self.0.ended.lock();
         running.values().rev().map(|(entry, _)| entry).chain(ended.iter().rev()).cloned().collect()
     }
 
-    /// How long the latest queries took for each sample that they read. `None`: they read nothing.
+    /// Average time per sample of recent queries. `None` if they read no samples.
     pub(crate) fn seconds_per_sample(&self) -> Option<f64> {
         let ended = self.0.ended.lock();
         let ends = ended.iter().filter_map(|entry| entry.end.as_ref()).filter(|end| end.error.is_none());
@@ -100,7 +100,7 @@ impl Journal {
         (samples > 0).then(|| took.as_secs_f64() / samples as f64)
     }
 
-    /// Ends a query, if it runs.
+    /// Cancels a query. Returns whether it was running.
     pub(crate) fn kill(&self, number: u64) -> bool {
         let running = self.0.running.lock();
         running.get(&number).map(|(_, killed)| killed.notify_one()).is_some()
@@ -108,12 +108,12 @@ impl Journal {
 }
 
 impl Running {
-    /// Returns when somebody kills the query.
+    /// Completes when an operator cancels the query.
     pub(crate) async fn killed(&self) {
         self.killed.notified().await;
     }
 
-    /// The query has read so many samples, or has no answer for this reason.
+    /// Records the outcome of the query.
     pub(crate) fn end(mut self, samples: u64, error: Option<String>) {
         self.end = Some((samples, error));
     }

@@ -1,5 +1,8 @@
-//! A line for places that tenants share fairly: whoever has the fewest requests running comes next, and of these whoever has not
-//! had a turn for the longest time. When the line is full, the tenant with the most requests in it loses its latest one.
+//! Fair queue that limits concurrency across tenants.
+//!
+//! The next permit goes to the tenant with the fewest running requests, and among those to the one that was
+//! served least recently. When the queue is full, the tenant with the most queued requests loses its newest
+//! one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use saturn_model::TenantId;
 use tokio::sync::oneshot;
 
-/// See the module's description. Clones share it.
+/// A fair queue for a fixed number of permits. Clones share the same queue.
 #[derive(Clone)]
 pub struct Line(Arc<Inner>);
 
@@ -22,21 +25,22 @@ struct State {
     running_max: usize,
     queue_max: usize,
     running: usize,
-    /// Of tenants that have had a place since the line was empty.
+    /// Usage of the tenants that received a permit since the queue was last empty.
     shares: HashMap<TenantId, Share>,
-    /// In the order in which they came.
+    /// In order of arrival.
     waiting: Vec<Waiting>,
-    /// How many got a place, ever and until the last [`Line::take_pace`], and whether nobody waited at some time since then.
+    /// Permits granted in total and at the last [`FairQueue::take_throughput`], and whether the queue was
+    /// empty at any time since.
     turns: u64,
     turns_before: u64,
     was_empty: bool,
 }
 
-/// What a tenant had of the places.
+/// One tenant's use of the permits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Share {
     running: usize,
-    /// The number of its latest turn.
+    /// Sequence number of the tenant's latest permit.
     turn: u64,
 }
 
@@ -45,35 +49,35 @@ struct Waiting {
     go: oneshot::Sender<Place>,
 }
 
-/// Who waits, and how urgently.
+/// The tenant and priority of a request.
 #[derive(Clone, Debug)]
 pub struct Standing {
-    /// Whose request it is.
+    /// The tenant that sent the request.
     pub tenant: TenantId,
-    /// Whether it comes before others.
+    /// Whether the request goes ahead of others.
     pub is_critical: bool,
-    /// How many requests of the tenant may run.
+    /// Maximum number of concurrent requests of the tenant.
     pub running_max: usize,
 }
 
-/// A place among those that run, until this is dropped.
+/// Permission to run. Dropping it admits the next request.
 pub struct Place {
     line: Line,
     tenant: TenantId,
 }
 
-/// Too many wait already, or another tenant needed the room.
+/// The queue is full, or the request was evicted to make room for another tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{running_max} requests are running and {queue_max} are waiting")]
 pub struct LineIsFull {
-    /// How many may run.
+    /// Maximum number of running requests.
     pub running_max: usize,
-    /// How many may wait.
+    /// Maximum number of queued requests.
     pub queue_max: usize,
 }
 
 impl State {
-    /// Whether another request has no room. Those whose caller is gone, or whose time is over, need none.
+    /// Whether there is no room for another request. Cancelled and timed-out requests take no room.
     fn is_full(&mut self) -> bool {
         self.waiting.retain(|waiting| !waiting.go.is_closed());
         self.running >= self.running_max && self.waiting.len() >= self.queue_max
@@ -87,12 +91,13 @@ impl State {
         self.shares.get(tenant).copied().unwrap_or_default()
     }
 
-    /// The request that makes room for another one: the latest of the tenant with the most in the line, if these are more than
-    /// the tenant of the other one would have. Critical ones stay, and others make room for them in any case.
+    /// The queued request to evict for a new one: the newest of the tenant with the most queued requests, if
+    /// that tenant has more than the requester would have. Critical requests are never evicted, and always
+    /// evict another.
     fn surplus(&self, standing: &Standing) -> Option<usize> {
         let yielding = || self.waiting.iter().map(|waiting| &waiting.standing).filter(|one| !one.is_critical);
         let own = yielding().filter(|one| one.tenant == standing.tenant).count();
-        // Most that are refused meet only their like.
+        // Fast path: most rejected requests find only their own tenant in the queue.
         if !standing.is_critical && own == yielding().count() {
             return None;
         }
@@ -106,7 +111,7 @@ impl State {
 }
 
 impl Line {
-    /// `gauge` counts those that run.
+    /// Creates a queue. `gauge` counts the running requests.
     pub fn new((running_max, queue_max): (usize, usize), gauge: Gauge) -> Self {
         let state = State {
             running_max,
@@ -121,12 +126,13 @@ impl Line {
         Self(Arc::new(Inner { gauge, state: Mutex::new(state) }))
     }
 
-    /// Changes how many may wait. Those that do are not sent away.
+    /// Changes the queue length. Requests that are already queued stay.
     pub fn set_queue_max(&self, queue_max: usize) {
         self.0.state.lock().queue_max = queue_max;
     }
 
-    /// How many got a place since the last call, if somebody waited all the time. Then it is as many as could be served.
+    /// Returns the number of permits granted since the last call, if the queue was never empty in that time.
+    /// That number is then the maximum throughput.
     pub fn take_pace(&self) -> Option<usize> {
         let mut state = self.0.state.lock();
         let pace = usize::try_from(state.turns - state.turns_before).ok().filter(|_| !state.was_empty);
@@ -134,26 +140,28 @@ impl Line {
         pace
     }
 
-    /// Whether a request that comes now may wait for a place.
+    /// Checks whether a request that arrives now could be queued.
     ///
     /// # Errors
-    /// If the line is full.
+    ///
+    /// If the queue is full.
     pub fn check(&self, standing: &Standing) -> Result<(), LineIsFull> {
         let mut state = self.0.state.lock();
         if state.is_full() && state.surplus(standing).is_none() { Err(state.full()) } else { Ok(()) }
     }
 
-    /// Stands in the line from now on, and waits for a place.
+    /// Queues the request immediately, and returns a future for its permit.
     ///
     /// # Errors
-    /// If the line is full.
+    ///
+    /// If the queue is full.
     pub fn place(
         &self,
         standing: Standing,
     ) -> impl Future<Output = Result<Place, LineIsFull>> + Send + use<> {
         let (line, (go, place)) = (self.clone(), oneshot::channel());
         self.stand(Waiting { standing, go });
-        // The other side is gone if there was no room, or another tenant needed it.
+        // The sender is dropped if the queue is full or the request is evicted.
         async move { place.await.map_err(|_| line.0.state.lock().full()) }
     }
 
@@ -168,7 +176,7 @@ impl Line {
         self.advance();
     }
 
-    /// Lets in whoever comes next, as long as there are places.
+    /// Grants permits to queued requests until none is left.
     fn advance(&self) {
         loop {
             let mut state = self.0.state.lock();
@@ -176,7 +184,7 @@ impl Line {
             if state.running >= state.running_max || state.waiting.is_empty() {
                 return;
             }
-            // Those whose caller is gone, or whose time is over.
+            // Remove cancelled and timed-out requests.
             state.waiting.retain(|waiting| !waiting.go.is_closed());
             let all = state.waiting.iter().map(|waiting| &waiting.standing).enumerate();
             let shares = all.map(|(at, standing)| (at, standing, state.share_of(&standing.tenant)));
@@ -191,7 +199,7 @@ impl Line {
             (share.running, share.turn) = (share.running + 1, turn);
             drop(state);
             self.0.gauge.inc();
-            // If nobody takes it, it is dropped, and the next one comes.
+            // If the receiver is gone, the permit is dropped, which admits the next request.
             drop(go.send(Place { line: self.clone(), tenant }));
         }
     }
@@ -245,7 +253,7 @@ mod tests {
         assert!(line.check(&of("a")).is_ok());
     }
 
-    /// Sends one request after the other, and returns who was let in, in order.
+    /// Sends the requests in order, and returns the tenants in the order of their admission.
     async fn order(line: &Line, standings: &[Standing]) -> Vec<String> {
         let (order, running) = (Mutex::new(Vec::new()), line.place(of("first")).await);
         let ask = |standing: Standing| {

@@ -1,14 +1,15 @@
-//! Queries over several tenants, as in Mimir: each series says in the label `__tenant_id__` whose it is, and matchers can
-//! choose by it.
+//! Tenant federation, as in Mimir: in a query over several tenants, the label `__tenant_id__` names the
+//! tenant of each series, and matchers can select by it.
 
 use saturn_model::{Labels, Matcher, TenantId};
 
 /// The label that names the tenant of a series.
 pub const TENANT_LABEL: &str = "__tenant_id__";
-/// What that label is called in answers if a tenant's own series have it.
+/// The name of that label in results if a tenant's own series already have it.
 pub const OWN_TENANT_LABEL: &str = "original___tenant_id__";
 
-/// The tenants that matchers on [`TENANT_LABEL`] choose, and the other matchers. Of a single tenant, nothing is special.
+/// Returns the tenants that the matchers on [`TENANT_LABEL`] select, and the remaining matchers. With a
+/// single tenant, the label has no special meaning.
 pub fn chosen<'a>(tenants: &'a [TenantId], matchers: &[Matcher]) -> (Vec<&'a TenantId>, Vec<Matcher>) {
     if tenants.len() == 1 {
         return (tenants.iter().collect(), matchers.to_vec());
@@ -25,7 +26,7 @@ pub fn chosen<'a>(tenants: &'a [TenantId], matchers: &[Matcher]) -> (Vec<&'a Ten
     (tenants.iter().filter(is_chosen).collect(), others.into_iter().map(own).collect())
 }
 
-/// The labels of a series of this tenant, in an answer over several.
+/// Adds the tenant label to the labels of a series.
 pub fn marked(labels: &Labels, tenant: &TenantId) -> Labels {
     let mut marked = labels.to_builder();
     if let Some(own) = labels.get(TENANT_LABEL) {

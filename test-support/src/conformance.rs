@@ -10,7 +10,7 @@ use serde_json::Value;
 const FOLDER: &str = "../../shared";
 const MARKER: &str = "conformance";
 
-/// The absolute path of a file or folder of cases, such as `promqltest/parse_cases.json`.
+/// The absolute path of a file or directory of cases, such as `promqltest/parse_cases.json`.
 ///
 /// # Panics
 /// If it is missing, or if the name of the test does not mark it as a conformance test.

@@ -1,6 +1,6 @@
 //! Helpers for the tests of all crates. They panic on errors, which fails the test.
 //!
-//! Paths are relative to the folder of a workspace crate, where Cargo runs its tests.
+//! Paths are relative to the directory of a workspace crate, where Cargo runs its tests.
 
 pub mod conformance;
 pub mod interface;

@@ -1,7 +1,7 @@
-//! `cargo xtask dist`: the packages of a release, from binaries that are built already.
+//! `cargo xtask dist`: builds the release packages from existing binaries.
 //!
-//! The archive holds what a host needs, and the two Debian packages hold the same. The debug information is in an archive of
-//! its own: with it, a backtrace, `perf` and `gdb` name the lines of the source.
+//! The archive and the two Debian packages have the same contents. Debug information goes into a separate
+//! archive; with it, backtraces, `perf` and `gdb` show source lines.
 
 pub(crate) mod licences;
 
@@ -15,7 +15,7 @@ use crate::shell::run;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const PROGRAMS: [&str; 3] = ["saturn", "saturnctl", "saturn-agent"];
-/// What the archive holds besides the programs: what an installation needs, and what there is to read.
+/// The files in the archive besides the programs: installation files and documentation.
 const FILES: [&str; 10] = [
     "deploy/systemd/saturn.service",
     "deploy/systemd/saturn.yml",
@@ -29,7 +29,7 @@ const FILES: [&str; 10] = [
     "docs",
 ];
 
-/// Stands above the manifests. They hold no secret, because everybody would know it.
+/// The header of the Kubernetes manifests. They contain no secret, because it would be public.
 const MANIFESTS_HEAD: &str = r#"# Saturn on Kubernetes without Helm: three nodes.
 #
 # 1. Put the image into a registry that your cluster can pull from, and its name after `image:` below.
@@ -40,7 +40,7 @@ const MANIFESTS_HEAD: &str = r#"# Saturn on Kubernetes without Helm: three nodes
 # 3. kubectl apply -f saturn.yaml
 "#;
 
-/// Writes all packages into the folder `out`, which loses what it held.
+/// Writes all packages into the directory `out`, replacing its contents.
 pub(crate) fn write(root: &Path, binaries: &Path, out: &Path) -> Result<()> {
     if out.exists() {
         fs::remove_dir_all(out).with_context(|| format!("cannot empty {}", out.display()))?;
@@ -103,7 +103,8 @@ fn archive(folder: &Path, name: &str, file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Debian's own tools make the package: they know how a package treats its service, its user and its configuration.
+/// Builds the packages with Debian's tools, which generate the handling of services, users and configuration
+/// files.
 fn debian_package(root: &Path, release: &Path, out: &Path) -> Result<()> {
     let debian = release.join("debian");
     run(Command::new("cp").arg("-r").arg(root.join("deploy/debian")).arg(&debian))?;
@@ -120,7 +121,7 @@ fn debian_package(root: &Path, release: &Path, out: &Path) -> Result<()> {
     );
     fs::write(debian.join("changelog"), changelog)?;
     run(Command::new("debian/rules").arg("binary").env("DH_QUIET", "1").current_dir(release))?;
-    // It lies beside the folder that it was made in.
+    // The package is written next to its build directory.
     for file in fs::read_dir(out.join("work"))? {
         let file = file?.path();
         if let Some(name) =
@@ -132,7 +133,7 @@ fn debian_package(root: &Path, release: &Path, out: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The objects of the Helm chart for those who do without Helm. They work in any namespace.
+/// Renders the Helm chart as plain manifests, for users without Helm. They work in any namespace.
 fn manifests(root: &Path) -> Result<String> {
     let mut command = Command::new(helm()?);
     command.args(["template", "saturn"]).arg(root.join("deploy/helm/saturn")).arg("--skip-tests");

@@ -1,5 +1,6 @@
-//! `cargo xtask <chore>`: repository chores. `tidy` checks what the compiler, clippy and rustfmt do not see; `rocksdb`
-//! compiles RocksDB for all builds on this machine; `dist` makes the packages of a release, and `licences` prints those of the libraries.
+//! `cargo xtask`: repository tasks. `tidy` checks the rules that the compiler, clippy and rustfmt do not;
+//! `rocksdb` compiles RocksDB for all builds on this machine; `dist` builds the release packages, and
+//! `licences` prints the licences of the libraries.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
 
@@ -42,13 +43,13 @@ fn main() -> ExitCode {
     })
 }
 
-/// Cargo says where xtask lies: another checkout may have compiled it.
+/// The repository root, from Cargo's run-time environment: another checkout may have compiled this program.
 fn root() -> Result<PathBuf> {
     let own = std::env::var_os("CARGO_MANIFEST_DIR").context("start it with `cargo xtask`")?;
     Ok(Path::new(&own).parent().context("xtask/ lies in the repository")?.to_owned())
 }
 
-/// Makes the packages; relative folders are those of the repository.
+/// Builds the packages. Relative paths start at the repository root.
 fn dist(binaries: &Path, out: &Path) -> Result<ExitCode> {
     let root = root()?;
     dist::write(&root, &root.join(binaries), &root.join(out)).map(|()| ExitCode::SUCCESS)

@@ -11,17 +11,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use cargo_metadata::{Metadata, MetadataCommand};
 
-/// Part of the library's folder: increase it with every change of what is compiled, or how.
+/// Part of the library's directory name. Increase it whenever the sources or the compiler options change.
 const RECIPE: u32 = 1;
-/// Where cargo finds the library.
+/// The Cargo configuration file that points to the library.
 const LOCAL_CONFIG: &str = ".cargo/local.toml";
 
 /// A way to compile the library.
 struct Variant {
-    /// The end of its folder's name.
+    /// The suffix of its directory name.
     suffix: &'static str,
     opt_level: u32,
-    /// Bytes of sources that are compiled together: more of them need less time in all, and more memory each.
+    /// Size of the sources that are compiled as one unit. Larger units take less time in total, and more
+    /// memory each.
     unit_bytes: u64,
 }
 
@@ -87,12 +88,13 @@ pub(crate) fn provide(root: &Path, cache: &Path, target: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The folder of an unoptimised library in `cache`. It is never written to `.cargo/local.toml`, so no other build links it by accident.
+/// The directory of an unoptimised library in `cache`. It is never written to `.cargo/local.toml`, so no
+/// other build links it by accident.
 pub(crate) fn demo_library(root: &Path, cache: &Path) -> Result<PathBuf> {
     library(root, cache, &DEMO)
 }
 
-/// The folder of the library in `cache`. Compiles it if it is missing.
+/// The directory of the library in `cache`. Compiles the library if it is missing.
 fn library(root: &Path, cache: &Path, variant: &Variant) -> Result<PathBuf> {
     let metadata = MetadataCommand::new().manifest_path(root.join("Cargo.toml")).exec()?;
     let (version, _) = package(&metadata, "librocksdb-sys")?;
@@ -104,7 +106,7 @@ fn library(root: &Path, cache: &Path, variant: &Variant) -> Result<PathBuf> {
     Ok(library)
 }
 
-/// The version and the folder of a dependency's sources.
+/// The version and the source directory of a dependency.
 fn package(metadata: &Metadata, name: &str) -> Result<(String, PathBuf)> {
     let package = metadata.packages.iter().find(|package| *package.name == name);
     let package = package.with_context(|| format!("Saturn does not depend on {name} any more"))?;
@@ -147,7 +149,7 @@ fn compile(metadata: &Metadata, library: &Path, variant: &Variant) -> Result<()>
         let _running = running;
         build.try_compile("rocksdb").context("cannot compile RocksDB")
     })?;
-    // The folder appears at once and whole.
+    // The rename makes the complete directory appear atomically.
     let done = work.join("done");
     std::fs::create_dir(&done)?;
     std::fs::rename(work.join("librocksdb.a"), done.join("librocksdb.a"))?;
@@ -170,7 +172,7 @@ fn print_progress(work: &Path, total: usize, finished: &Receiver<()>) {
     }
 }
 
-/// Writes files that include some sources each.
+/// Writes the compilation units, each of which includes several source files.
 fn write_units(sources: &Path, work: &Path, unit_bytes: u64) -> Result<Vec<PathBuf>> {
     let list = std::fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
     let is_used = |file: &&str| !UNUSED.iter().any(|unused| file.starts_with(unused));

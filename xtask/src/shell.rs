@@ -1,10 +1,10 @@
-//! Other programs.
+//! Runs external programs.
 
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-/// Runs a command; returns what it prints.
+/// Runs a command and returns its standard output.
 pub(crate) fn run(command: &mut Command) -> Result<String> {
     let program = command.get_program().display().to_string();
     let output = command.output();

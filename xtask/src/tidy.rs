@@ -1,10 +1,10 @@
 //! The checks of `cargo xtask tidy`, over the files that git tracks or would track.
 //!
-//! * [`chart`]: the Helm chart's README lists its values.
-//! * [`circles`]: no two modules of a crate import each other.
-//! * [`edges`]: which crate may depend on which, and where an outside crate is at home.
-//! * [`sources`]: what every file must and must not contain, and how long it may be.
-//! * [`doc_paths`]: a path that a document names exists, and no link is dead.
+//! - [`chart`]: the Helm chart's README lists its values.
+//! - [`cycles`]: the modules of a crate have no import cycles.
+//! - [`edges`]: the allowed dependencies between crates, and the crates that may use each external library.
+//! - [`sources`]: required and forbidden contents of source files, and their maximum length.
+//! - [`doc_paths`]: the paths and links in documents exist.
 //!
 //! Each check is a function from text to findings, so that its tests need no repository.
 
@@ -24,7 +24,7 @@ use anyhow::{Context, Result, ensure};
 /// The exceptions to the file size limit, with the size that each may have at most.
 const OVERSIZED: &str = "xtask/oversized.txt";
 
-/// One thing that is not as it should be.
+/// A violation of a rule, with its file and line.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Finding {
     path: String,

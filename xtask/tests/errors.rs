@@ -1,4 +1,4 @@
-//! The reference of errors, from the texts in the sources.
+//! Generates the error reference from the messages in the sources.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -17,7 +17,7 @@ const PARTS: [(&str, &str); 8] = [
     ("The agent", "agent/src"),
 ];
 
-/// What stands before the brackets with a text, and how that text arrives.
+/// How a message reaches the user, and the macros and constructors that produce it.
 const KINDS: [(&str, &str); 12] = [
     ("log: error", "error!"),
     ("log: warning", "warn!"),
@@ -54,7 +54,7 @@ Below are the texts, each with the file that has it. `…` stands for a value. A
 Texts that are put together from parts are not here, such as mistakes in queries and templates. `saturnctl` also has [exit codes](../saturnctl.md#exit-codes).
 ";
 
-/// A string literal as people see it. `None`: it is no sentence.
+/// A string literal as users see it. `None` if it is not a sentence.
 fn sentence(literal: &str) -> Option<String> {
     let joined: String =
         literal.strip_prefix('"')?.strip_suffix('"')?.split("\\\n").map(str::trim_start).collect();
@@ -65,7 +65,7 @@ fn sentence(literal: &str) -> Option<String> {
     (text.split(' ').filter(|word| word.contains(char::is_alphabetic)).count() > 2).then_some(text)
 }
 
-/// All sentences within the brackets of something that makes an error.
+/// Collects the sentences in the arguments of error constructors.
 fn find(tokens: TokenStream, kind: Option<&'static str>, found: &mut Vec<(String, &'static str)>) {
     let mut before = String::new();
     for token in tokens {

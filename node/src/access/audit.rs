@@ -1,7 +1,8 @@
-//! The audit log of this node: who changed what through it, and who was refused.
+//! Audit log of this node: administrative changes and denied requests.
 //!
-//! One file a month in the folder `audit` of the data directory, in the format of `saturn_proto::audit`. A thread writes
-//! them, so a slow disk delays those who change something, and nobody else.
+//! There is one file per month in the directory `audit` of the data directory, in the format of
+//! `saturn_proto::audit`. A dedicated thread writes the files, so a slow disk delays only the requests that
+//! change something.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, Write as _};
@@ -13,19 +14,19 @@ use prometheus_client::registry::Registry;
 use saturn_proto::audit::{AuditChain, AuditEntry, FILES_MAX};
 use tokio::sync::{mpsc, oneshot};
 
-/// Entries that may wait for the disk.
+/// Maximum number of entries that wait to be written.
 const WAITING_MAX: usize = 1024;
-/// How long a request waits until its entry is on the disk.
+/// How long a request waits for its entry to reach the disk.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(2);
-/// Longest text of a field; the rest is cut off.
+/// Fields are truncated to this many characters.
 const TEXT_CHARS_MAX: usize = 2000;
-/// The secret of a key is longer, and no word in the name of a metric is.
+/// The secret of an API key is longer than this, and no word in a metric name is.
 const SECRET_CHARS_MIN: usize = 32;
 
-/// An entry, and who waits for it.
+/// An entry, and the channel that reports when it is on disk.
 type Waiting = (AuditEntry, Option<oneshot::Sender<()>>);
 
-/// Where entries go. Clones share it.
+/// Handle to the audit log. Clones share the same log.
 #[derive(Clone)]
 pub(crate) struct Audit {
     node: String,
@@ -34,8 +35,8 @@ pub(crate) struct Audit {
 }
 
 impl Audit {
-    /// Begins to write into a folder. An error later is logged, and entries are lost then: the log must not stop the
-    /// database.
+    /// Starts writing to a directory. Write errors are logged and the entries are lost, because the audit log
+    /// must not stop the database.
     pub(crate) fn start(folder: PathBuf, node: &str, registry: &mut Registry) -> Self {
         let (entries, waiting) = mpsc::channel(WAITING_MAX);
         let audit = Self { node: node.to_owned(), entries, lost: Counter::default() };
@@ -49,7 +50,7 @@ impl Audit {
         audit
     }
 
-    /// Records what a request did. Returns when that is on the disk, or after a moment.
+    /// Records an entry and waits until it is on disk, for at most [`WRITE_TIMEOUT`].
     pub(crate) async fn record(&self, entry: AuditEntry) {
         let (written, is_written) = oneshot::channel();
         let sent = async {
@@ -60,7 +61,7 @@ impl Audit {
         let _ = tokio::time::timeout(WRITTEN_WITHIN, sent).await;
     }
 
-    /// Records something that nobody waits for.
+    /// Records an entry without waiting.
     pub(crate) fn note(&self, entry: AuditEntry) {
         if self.entries.try_send((self.complete(entry), None)).is_err() {
             self.lost.inc();
@@ -82,7 +83,8 @@ impl Audit {
     }
 }
 
-/// A caller's text, shortened and without the secrets of API keys: people put these in the place of a user or a tenant.
+/// Truncates a string from the caller and removes the secrets of API keys, which users sometimes send as a
+/// user or tenant name.
 fn harmless(text: &str) -> String {
     let mut kept: String = text.chars().take(TEXT_CHARS_MAX).collect();
     if kept.len() < text.len() {
@@ -101,7 +103,7 @@ fn write_all(folder: &Path, mut waiting: mpsc::Receiver<Waiting>, lost: &Counter
         match write(folder, &mut log, entry) {
             Ok(()) => complaint.clear(),
             Err(error) => {
-                // What is half written is cut off when the file is opened again.
+                // A partly written line is truncated when the file is reopened.
                 log = None;
                 lost.inc();
                 let error = error.to_string();
@@ -117,7 +119,7 @@ fn write_all(folder: &Path, mut waiting: mpsc::Receiver<Waiting>, lost: &Counter
     }
 }
 
-/// The file of this month.
+/// The file of the current month.
 struct Log {
     month: String,
     file: File,
@@ -149,7 +151,7 @@ impl Log {
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(&path)?;
         let mut text = String::new();
         file.read_to_string(&mut text)?;
-        // The node ended while it wrote the last line.
+        // The node stopped while it was writing the last line.
         let whole = text.rfind('\n').map_or(0, |end| end + 1);
         if whole < text.len() {
             file.set_len(whole as u64)?;
@@ -162,7 +164,7 @@ impl Log {
         }
         let mut chain = AuditChain::default();
         if let Some(last) = text.lines().last() {
-            // If it is damaged, `saturnctl audit verify` shows that.
+            // `saturnctl audit verify` reports a damaged line.
             let _ = chain.check(last);
         }
         Ok(Self { month, file, chain })

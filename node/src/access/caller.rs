@@ -1,4 +1,4 @@
-//! Who sends a request, and what that allows.
+//! The authenticated caller of a request, and its permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use saturn_ring::{CRITICAL, Grant, Key, Scope};
 use super::Right;
 use crate::api::error::ApiError;
 
-/// Who sends a request.
+/// The identity and grants of the client that sent a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
-    /// What the audit log calls it.
+    /// The name in the audit log.
     pub(crate) name: String,
     grants: Vec<Grant>,
     pub(super) proof: Proof,
@@ -21,50 +21,50 @@ pub(crate) struct Caller {
     key: Option<(String, BTreeMap<String, u64>)>,
 }
 
-/// How the caller has shown who it is.
+/// How the caller authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Proof {
-    /// Not at all.
+    /// No credentials.
     None,
-    /// By something that can be revoked.
+    /// A credential that can be revoked.
     Credential,
-    /// It knows the cluster's secret.
+    /// The cluster secret.
     Secret,
 }
 
 impl Caller {
-    /// Somebody who shows nothing, where that is allowed.
+    /// An unauthenticated caller, where anonymous access is allowed.
     pub(super) fn anonymous(grant: Grant) -> Self {
         Self { name: "anonymous".into(), grants: vec![grant], proof: Proof::None, key: None }
     }
 
-    /// Somebody with a credential. `name`: for the audit log.
+    /// A caller with a credential. `name` appears in the audit log.
     pub(super) fn known(name: String, grants: Vec<Grant>) -> Self {
         Self { name, grants, proof: Proof::Credential, key: None }
     }
 
-    /// The holder of an API key.
+    /// A caller with an API key.
     pub(super) fn holder(id: String, key: Key) -> Self {
         let known = Self::known(format!("key {id}"), vec![key.grant]);
         Self { key: Some((id, key.settings)), ..known }
     }
 
-    /// Somebody who knows the cluster's secret.
+    /// A caller with the cluster secret.
     pub(super) fn operator() -> Self {
         Self { name: "operator".into(), grants: vec![Grant::everything()], proof: Proof::Secret, key: None }
     }
 
-    /// The id of its API key, and the settings of that.
+    /// The id and the settings of the caller's API key.
     pub(crate) fn key(&self) -> Option<(&str, &BTreeMap<String, u64>)> {
         self.key.as_ref().map(|(id, settings)| (id.as_str(), settings))
     }
 
-    /// Whether its requests come first when there are too many.
+    /// Whether the caller's requests have priority under overload.
     pub(crate) fn is_critical(&self) -> bool {
         self.key().is_some_and(|(_, settings)| settings.get(CRITICAL).is_some_and(|value| *value != 0))
     }
 
-    /// What it may do within a scope, over all its grants.
+    /// The union of the caller's grants that include a scope.
     fn within(&self, scope: Scope) -> Option<Grant> {
         let mut grants = self.grants.iter().filter(|grant| grant.scopes.contains(&scope));
         let mut all = grants.next()?.clone();
@@ -77,18 +77,18 @@ impl Caller {
         Some(all)
     }
 
-    /// What it may do, and for which tenants; `None`: for all.
+    /// The caller's scopes, each with its tenants. `None` means all tenants.
     pub(super) fn scopes(&self) -> BTreeMap<&'static str, Option<BTreeSet<TenantId>>> {
         let of = |scope: Scope| Some((scope.name(), self.within(scope)?.tenants));
         Scope::ALL.into_iter().filter_map(of).collect()
     }
 
-    /// Checks that it has a right. Returns the grant that gives it, which says for which tenants.
+    /// Checks a permission. Returns the grant that gives it, which names the allowed tenants.
     pub(crate) fn check(&self, right: Right) -> Result<Grant, ApiError> {
         let Some(scope) = right.scope() else { return Ok(Grant::everything()) };
         let is_for_all = !matches!(right, Right::Tenant(_));
         let grant = self.within(scope).filter(|grant| !is_for_all || grant.covers_all());
-        // Without a credential, a web page on the same host could change the cluster in the name of its visitor.
+        // Without this rule, a web page on the same host could change the cluster on behalf of its visitor.
         let is_enough = right != Right::Operate || self.proof != Proof::None;
         grant.filter(|_| is_enough).ok_or_else(|| {
             let needs = match right {
@@ -105,7 +105,7 @@ impl Caller {
     }
 }
 
-/// Everything that does not take the cluster's secret.
+/// All scopes, except `admin` if the cluster has a secret.
 pub(super) fn unless_admin(has_secret: bool) -> Grant {
     let mut grant = Grant::everything();
     if has_secret {

@@ -1,4 +1,4 @@
-//! Finds out who sends a request, by what the request and its connection show.
+//! Authentication: identifies the caller from the headers, cookies and client certificate of a request.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,38 +23,38 @@ use super::web_config::{Web, WebConfig};
 use crate::api::error::ApiError;
 use crate::life::Now;
 
-/// Proxies add these.
+/// Headers that proxies add.
 const PASSED_ON: [&str; 3] = ["forwarded", "via", "x-forwarded-for"];
 
-/// What counts as a credential on this node.
+/// Checks the credentials of requests.
 pub(crate) struct Credentials {
     pub(crate) now: Now,
     /// Whether the cluster has a secret. Without one, only this host can reach the node.
     pub(crate) has_secret: bool,
-    /// Whether callers may show nothing, if the web configuration has no users.
+    /// Whether requests without credentials are allowed if the web configuration has no users.
     pub(crate) allows_anonymous: bool,
     pub(crate) web: WebConfig,
     pub(crate) audit: Audit,
     /// When each API key was last used here (Unix milliseconds).
     key_uses: Mutex<BTreeMap<String, i64>>,
     failures: Failures,
-    /// Known callers who asked for too much.
+    /// Denied requests of authenticated callers.
     trespasses: Failures,
-    /// For clusters without a secret.
+    /// Signs cookies if the cluster has no secret.
     own_cookie_key: [u8; 32],
 }
 
-/// A caller, and the tenant that the user name of basic authentication stands for.
+/// A caller, and the tenant that the user name of basic authentication names.
 pub(super) type Identified = (Caller, Option<String>);
 
-/// What an `Authorization` header has.
+/// The credential in an `Authorization` header.
 enum Shown {
     Token(String),
     Password(String, String),
 }
 
 impl Shown {
-    /// What the audit log and the counts of failures call it. Secrets are no part of it.
+    /// The name under which the audit log and the failure counts list the credential. It contains no secret.
     fn name(&self) -> String {
         match self {
             Self::Token(token) | Self::Password(_, token) if saturn_cluster::is_key(token) => {
@@ -92,7 +92,7 @@ impl Credentials {
 
     /// Keys that sign cookies.
     pub(super) fn cookie_keys(&self) -> Result<sealed::Keys, ApiError> {
-        // What follows from the secret of clusters that have none is known to everybody.
+        // The default secret is public, and so are the keys derived from it.
         Ok(if self.has_secret { self.now.cluster()?.cookie_keys() } else { vec![self.own_cookie_key] })
     }
 
@@ -101,7 +101,7 @@ impl Credentials {
         self.key_uses.lock().clone()
     }
 
-    /// Who sends a request.
+    /// Identifies the caller of a request.
     pub(super) async fn identify(&self, parts: &Parts) -> Result<Identified, ApiError> {
         let web = self.web.now();
         let is_open = web.is_open(self.allows_anonymous);
@@ -111,7 +111,7 @@ impl Credentials {
         let Some(header) = foreign.as_ref().map(String::as_bytes).or(header) else {
             return Ok((self.without_header(&web, parts)?, None));
         };
-        // Everybody knows the secret of clusters that have none.
+        // The default secret is public, so it counts only where anonymous access is allowed.
         if (self.has_secret || is_open) && self.now.cluster().is_ok_and(|cluster| cluster.is_operator(header))
         {
             return Ok((Caller::operator(), None));
@@ -138,7 +138,8 @@ impl Credentials {
         Err(wrong())
     }
 
-    /// Writes into the audit log that a known caller was refused; not each time, so that nobody fills the disk with it.
+    /// Records a denied request of an authenticated caller in the audit log. The entries are rate-limited, so
+    /// that they cannot fill the disk.
     pub(super) fn note_refusal(&self, caller: &Caller, parts: &Parts, error: &ApiError) {
         let ((status, with), who, from) = (error.clone().into_plain(), caller.name.clone(), client_of(parts));
         let what = format!("{} {}", parts.method, parts.uri.path());
@@ -156,7 +157,7 @@ impl Credentials {
         }
     }
 
-    /// Somebody whom the browser or the certificate names, or nobody in particular.
+    /// Identifies the caller by its session cookie or client certificate, or as anonymous.
     fn without_header(&self, web: &Web, parts: &Parts) -> Result<Caller, ApiError> {
         if web.provider.is_some()
             && let Some(person) = Person::signed_in(&parts.headers, &self.cookie_keys()?)
@@ -171,14 +172,15 @@ impl Credentials {
         if !web.is_open(self.allows_anonymous) {
             return Err(wrong());
         }
-        // Only this host reaches a node without a secret: who looks at its pages there may also change the cluster.
+        // A node without a secret is reachable only from this host, so a user of the web UI there may also
+        // change the cluster.
         if !self.has_secret && is_page_on_this_host(&client_of(parts), &parts.headers) {
             return Ok(Caller::operator());
         }
         Ok(Caller::anonymous(unless_admin(self.has_secret)))
     }
 
-    /// The holder of an API key.
+    /// Authenticates an API key.
     fn check_key(&self, shown: &Shown) -> Result<Option<Identified>, ApiError> {
         let (token, tenant) = match shown {
             Shown::Token(token) => (token, None),
@@ -192,7 +194,8 @@ impl Credentials {
         Ok(Some((Caller::holder(id, key), tenant)))
     }
 
-    /// A user of the web configuration. Without users, the name of an open node's caller says the tenant.
+    /// Authenticates a user of the web configuration. On an open node without users, the user name is the
+    /// tenant.
     async fn check_password(
         &self,
         web: &Web,
@@ -218,8 +221,10 @@ impl Credentials {
     }
 }
 
-/// Whether a page that this server has sent asks, in a browser on this host. Browsers say so themselves, but others could say it, too: so the
-/// connection must be from this host, and no proxy may have passed the request on. A name in the address could lead anywhere.
+/// Whether the request comes from Saturn's own web UI in a browser on this host.
+///
+/// Any client can send the browser's headers, so the connection must also come from this host, and not
+/// through a proxy. A host name other than `localhost` could resolve to anything.
 fn is_page_on_this_host(from: &str, headers: &HeaderMap) -> bool {
     let is_loopback = |address: &str| address.parse().is_ok_and(|address: IpAddr| address.is_loopback());
     if !is_loopback(from) || PASSED_ON.iter().any(|header| headers.contains_key(*header)) {
@@ -232,7 +237,7 @@ fn is_page_on_this_host(from: &str, headers: &HeaderMap) -> bool {
     is_here && headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin")
 }
 
-/// The holder of a token that somebody else has issued.
+/// Authenticates a token of an external issuer.
 fn check_token(web: &Web, shown: &Shown) -> Result<Option<Caller>, ApiError> {
     let Shown::Token(token) = shown else { return Ok(None) };
     let mut unknown = None;
@@ -249,7 +254,7 @@ fn check_token(web: &Web, shown: &Shown) -> Result<Option<Caller>, ApiError> {
     unknown.map_or(Ok(None), Err)
 }
 
-/// An API key in a place where the clients of InfluxDB, Grafana Cloud or Datadog put theirs.
+/// Finds an API key where the clients of InfluxDB, Grafana Cloud or Datadog put theirs.
 fn foreign_key(parts: &Parts) -> Option<String> {
     let header = |name: &str| parts.headers.get(name)?.to_str().ok();
     let in_header = header("authorization").and_then(|text| match text.split_once(' ')? {
@@ -266,7 +271,8 @@ fn foreign_key(parts: &Parts) -> Option<String> {
         .map(str::to_owned)
 }
 
-/// What InfluxDB's clients send if nobody gave them credentials: any token, or `root:root`.
+/// Whether the header is what InfluxDB clients send without configured credentials: any token, or
+/// `root:root`.
 fn is_placeholder(header: &[u8]) -> bool {
     header.starts_with(b"Token") || header == b"Basic cm9vdDpyb290"
 }
@@ -283,7 +289,7 @@ fn shown(header: &[u8]) -> Result<Shown, ApiError> {
     basic.map(|(name, password)| Shown::Password(name, password)).ok_or_else(wrong)
 }
 
-/// The same answer to all who may not come in: it does not say which part was wrong.
+/// The error for all failed authentications. It does not reveal which part was wrong.
 fn wrong() -> ApiError {
     ApiError::unauthorized(
         "missing or wrong credentials: send an API key (`Authorization: Bearer saturn_...`, or as the password of \
@@ -316,7 +322,7 @@ mod tests {
             assert!(!asks("same-origin", ORIGIN, page), "{page}");
         }
         assert!(!is_page_on_this_host("127.0.0.1", &HeaderMap::new()));
-        // Anybody can send these headers.
+        // Any client can send these headers.
         let mut said = headers("same-origin", ORIGIN, "http://localhost:9090");
         assert!(is_page_on_this_host("::1", &said) && !is_page_on_this_host("10.0.0.7", &said));
         said.insert("x-forwarded-for", HeaderValue::from_static("10.0.0.7"));

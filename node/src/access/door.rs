@@ -1,7 +1,7 @@
-//! Limits on HTTP connections: their number, and how long a client may be silent or slow.
+//! HTTP listener: accepts connections, and limits their number and how slow a client may be.
 //!
-//! A connection gets a buffer only when its first bytes arrive. The server disconnects clients that send nothing,
-//! send a header or body too slowly, or do not read their answer.
+//! A connection gets a buffer only when its first bytes arrive. The server disconnects clients that send
+//! nothing, send a header or body too slowly, or do not read the response.
 
 use std::convert::Infallible;
 use std::io;
@@ -42,26 +42,26 @@ const FIRST_BYTES_WITHIN: Duration = Duration::from_secs(10);
 /// The header of the next request must be complete within this time. This is also how long an idle connection
 /// lives.
 const HEADER_WITHIN: Duration = Duration::from_secs(90);
-/// A body must bring so many bytes in each such time, or end.
+/// A request body must deliver this many bytes in each [`BODY_READ_PERIOD`], or end.
 const BODY_BYTES_MIN: u64 = 10 << 10;
 const BODY_BYTES_WITHIN: Duration = Duration::from_secs(10);
-/// The rest of a body that nobody wants is read for so long and so far. A client that is cut off while it sends does
-/// not see the answer that says why.
+/// An unread request body is drained for this long, and up to [`DRAIN_BYTES_MAX`]. A client that is
+/// disconnected while it sends does not see the error response.
 const REST_TAKEN_WITHIN: Duration = Duration::from_secs(5);
 const REST_BYTES_MAX: usize = 64 << 20;
-/// A client that reads nothing of its answer for this long is disconnected.
+/// A client that reads nothing of the response for this long is disconnected.
 const ANSWER_TAKEN_WITHIN: Duration = Duration::from_secs(60);
 /// Largest header of a request, and largest part of a body that is read at once.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// Memory per connection: a task and two buffers.
 const CONNECTION_BYTES: usize = 24 << 10;
-/// Further memory of a connection with TLS: keys, and a record in each direction.
+/// Additional memory of a TLS connection: keys, and one record in each direction.
 const TLS_BYTES: usize = 40 << 10;
-/// What an HTTP/2 connection begins with. It is no method of HTTP/1.
+/// The first bytes of an HTTP/2 connection. No HTTP/1 method starts with them.
 const HTTP2_PREFACE: &[u8; 3] = b"PRI";
-/// What a TLS connection begins with.
+/// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// What a client without TLS gets, in the words of Go's server.
+/// The response to a plain HTTP request on a TLS port, as in Go's HTTP server.
 const NO_TLS_ANSWER: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 /// Time between pings to a silent HTTP/2 client.
@@ -69,11 +69,11 @@ const PING_EVERY: Duration = Duration::from_secs(30);
 /// Open files that are reserved for other uses than HTTP connections.
 const FILES_KEPT: usize = 2048;
 
-/// The limits and metrics of connections.
+/// Accepts HTTP connections within the configured limits.
 #[derive(Clone, Debug)]
 pub(crate) struct Door {
     places: Arc<Semaphore>,
-    /// How many places there are, taken ones included.
+    /// The total number of permits, including those in use.
     places_max: Arc<AtomicUsize>,
     memory: Memory,
     web: WebConfig,
@@ -81,7 +81,7 @@ pub(crate) struct Door {
     refused: Counter,
 }
 
-/// A connection's place, until this is dropped.
+/// The permit of one open connection.
 struct Place {
     _place: OwnedSemaphorePermit,
     memory: Memory,
@@ -94,7 +94,7 @@ impl Drop for Place {
     }
 }
 
-/// How many of these connections the limit of open files allows.
+/// Reduces the connection limit to what the limit of open files allows.
 fn allowed(connections_max: usize) -> usize {
     let files_max = usize::try_from(allow_files()).unwrap_or(usize::MAX);
     let left = files_max.saturating_sub(FILES_KEPT).max(files_max / 2);
@@ -111,8 +111,8 @@ fn allowed(connections_max: usize) -> usize {
 }
 
 impl Door {
-    /// Allows at most `connections_max` connections, and fewer if the storage and the other nodes would run out
-    /// of open files.
+    /// Allows at most `connections_max` connections, or fewer if the storage and the connections between
+    /// nodes would run out of file descriptors.
     pub(crate) fn new(
         connections_max: usize,
         memory: Memory,
@@ -130,8 +130,8 @@ impl Door {
         door
     }
 
-    /// Allows another number of connections. If more are open, none is closed, and there are new ones once enough have
-    /// ended.
+    /// Changes the connection limit. Open connections stay; if there are too many, new ones are accepted once
+    /// enough have closed.
     pub(crate) fn set_connections_max(&self, connections_max: usize) {
         let allowed = allowed(connections_max);
         let before = self.places_max.swap(allowed, Ordering::Relaxed);
@@ -151,7 +151,7 @@ impl Door {
         Some(Place { _place: place, memory: self.memory.clone(), open: self.open.clone() })
     }
 
-    /// Serves connections until `stop` resolves, and then until requests under way are answered.
+    /// Serves connections until `stop` resolves, and then completes the requests in flight.
     pub(crate) async fn serve(
         self,
         listener: TcpListener,
@@ -188,7 +188,7 @@ fn allow_files() -> u64 {
     allowed.unwrap_or(u64::MAX)
 }
 
-/// One connection's life. Errors are the client's: it hung up, or broke the protocol.
+/// Serves one connection. Errors are ignored: the client disconnected or violated the protocol.
 async fn connect(stream: TcpStream, place: Place, http: Http) {
     let _ = stream.set_nodelay(true);
     let patience = u32::try_from(ANSWER_TAKEN_WITHIN.as_millis()).unwrap_or(u32::MAX);
@@ -200,7 +200,7 @@ async fn connect(stream: TcpStream, place: Place, http: Http) {
     let web = Arc::clone(&http.web);
     match &web.tls {
         None => http.serve(stream, Client { address, names: Arc::default() }, first == *HTTP2_PREFACE).await,
-        // In boxes: connections without TLS, of which there may be many, do not hold the space.
+        // Boxed, so that plain connections, which can be many, do not reserve the space.
         Some(_) if first[0] != TLS_HANDSHAKE => Box::pin(ask_for_tls(stream)).await,
         Some(tls) => {
             let Ok(Ok((stream, names))) = timeout(FIRST_BYTES_WITHIN, Box::pin(tls.accept(stream))).await
@@ -214,33 +214,33 @@ async fn connect(stream: TcpStream, place: Place, http: Http) {
     }
 }
 
-/// Tells a client without TLS what is wrong.
+/// Tells a plain HTTP client that the port needs TLS.
 async fn ask_for_tls(mut stream: TcpStream) {
-    // With bytes that nobody read, the connection would be reset before the client has the answer.
+    // Unread bytes would reset the connection before the client has read the response.
     let _ = timeout(FIRST_BYTES_WITHIN, stream.read(&mut [0; 4096])).await;
     let _ = stream.write_all(NO_TLS_ANSWER).await;
 }
 
-/// Where a request comes from.
+/// The peer of a connection.
 #[derive(Clone)]
 struct Client {
     address: IpAddr,
-    /// In its certificate.
+    /// The names in its certificate.
     names: Arc<[String]>,
 }
 
-/// The address of the client that sends a request, or of the proxy before it.
+/// The address of the client, or of the proxy in front of it.
 pub(super) fn client_of(parts: &Parts) -> String {
     let client: Option<&Client> = parts.extensions.get();
     client.map(|client| client.address.to_canonical().to_string()).unwrap_or_default()
 }
 
-/// The names in the certificate that the client has shown.
+/// The names in the client's certificate.
 pub(super) fn certified(parts: &Parts) -> &[String] {
     parts.extensions.get().map_or(&[], |client: &Client| &client.names)
 }
 
-/// Waits for the first bytes, and leaves them there.
+/// Waits for the first bytes without consuming them.
 async fn first_bytes(stream: &TcpStream) -> io::Result<[u8; HTTP2_PREFACE.len()]> {
     let mut first = [0; HTTP2_PREFACE.len()];
     loop {
@@ -255,7 +255,7 @@ async fn first_bytes(stream: &TcpStream) -> io::Result<[u8; HTTP2_PREFACE.len()]
     }
 }
 
-/// How the requests of a connection are answered.
+/// The router and settings that serve the requests of one connection.
 struct Http {
     router: Router,
     web: Arc<Web>,
@@ -293,18 +293,18 @@ impl Http {
     }
 }
 
-/// A client sends its body too slowly.
+/// The client sends the request body too slowly.
 #[derive(Debug, thiserror::Error)]
 #[error("the request body arrives too slowly: less than {BODY_BYTES_MIN} bytes in {BODY_BYTES_WITHIN:?}")]
 pub(crate) struct TooSlow;
 
 /// A body that must arrive at a minimum rate while it is being read.
 struct PacedBody {
-    /// Until its end was read.
+    /// `None` once the body has been read to its end.
     body: Option<Incoming>,
     /// Set while the body is being read.
     deadline: Option<Pin<Box<Sleep>>>,
-    /// Bytes that came since the deadline was set.
+    /// Bytes received since the deadline was set.
     bytes: u64,
 }
 
@@ -366,19 +366,19 @@ impl http_body::Body for PacedBody {
     }
 }
 
-/// Why a body was not read to its end.
+/// The reason why a request body could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
-    /// It is larger than it may be.
+    /// The body exceeds the size limit.
     #[error("the request body is larger than the limit of {bytes_max} bytes")]
     TooLarge {
         /// The limit.
         bytes_max: usize,
     },
-    /// Other requests hold the memory for it.
+    /// The node has no memory for the body.
     #[error(transparent)]
     OutOfMemory(#[from] saturn_model::OutOfMemory),
-    /// The client sends it too slowly, or is gone.
+    /// The client is too slow, or disconnected.
     #[error("cannot read the request body: {0}")]
     Broken(String),
 }
@@ -408,7 +408,7 @@ pub(crate) async fn read_body(
     Ok((bytes.into(), taken))
 }
 
-/// The innermost cause: the errors around it add nothing.
+/// The message of the root cause. The errors that wrap it add nothing.
 fn describe(error: &axum::Error) -> String {
     let mut error: &dyn std::error::Error = error;
     while let Some(source) = error.source() {

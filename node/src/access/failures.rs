@@ -1,4 +1,4 @@
-//! Slows down those who guess credentials.
+//! Rate limit for failed authentication attempts.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -6,14 +6,16 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// So many wrong credentials of one address or name are checked within [`WINDOW`]. The same one again does not count: a
-/// program with an old password must not lock out others behind the same proxy.
+/// Number of different wrong credentials that are checked per address or name within [`WINDOW`]. Repeating
+/// the same one does not count, so that a program with an old password cannot lock out others behind the same
+/// proxy.
 const GUESSES_MAX: usize = 20;
 const WINDOW: Duration = Duration::from_secs(60);
-/// Addresses and names that are remembered. If there are more, nobody knows whose turn it is, and all wait.
+/// Number of tracked addresses and names above which expired ones are removed. At twice this number, all
+/// attempts are rejected.
 const REMEMBERED_MAX: usize = 100_000;
 
-/// Recent guesses, by address and by name.
+/// Recent failed attempts, by address and by name.
 #[derive(Default)]
 pub(super) struct Failures {
     recent: Mutex<HashMap<String, Guesses>>,
@@ -26,7 +28,7 @@ struct Guesses {
 }
 
 impl Failures {
-    /// Counts a wrong credential. Returns whether it was not seen lately.
+    /// Counts a wrong credential. Returns whether it is new in the current window.
     pub(super) fn count(&self, whose: [&str; 2], credential: &[u8]) -> bool {
         let hash = self.hasher.hash_one(credential);
         let mut recent = self.recent.lock();
@@ -44,7 +46,7 @@ impl Failures {
         is_new[0]
     }
 
-    /// Whether one of them has guessed too often.
+    /// Whether the address or the name has too many failed attempts.
     pub(super) fn are_too_many(&self, whose: [&str; 2]) -> bool {
         let recent = self.recent.lock();
         let is_over = |one: &str| {

@@ -1,4 +1,4 @@
-//! Tokens that others issue: JSON Web Tokens. Their keys are in a file, or the issuer publishes them.
+//! JSON Web Tokens of external issuers. The public keys come from a file, or from the issuer's key set URL.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -15,15 +15,15 @@ use serde_json::{Map, Value};
 
 use super::roles::Name;
 
-/// Keys that an issuer publishes are fetched so often. It must publish a new key that long before it uses it.
+/// How often published keys are fetched. An issuer must publish a new key this long before it uses it.
 const FETCH_EVERY: Duration = Duration::from_secs(60);
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// So many tokens are remembered.
+/// Size of the cache of verified tokens.
 const TOKENS_MAX: usize = 10_000;
 /// Length of a public key on the curve P-256.
 const P256_POINT_BYTES: usize = 65;
-/// Clocks may differ by this much.
+/// Allowed clock skew.
 const LEEWAY_SECONDS: u64 = 30;
 
 /// An entry of the section `token_issuers`.
@@ -32,7 +32,7 @@ const LEEWAY_SECONDS: u64 = 30;
 pub(super) struct IssuerSettings {
     pub(super) issuer: String,
     pub(super) audience: String,
-    /// A public key in PEM, or a JSON Web Key Set. Without it, the issuer publishes them.
+    /// A public key in PEM, or a JSON Web Key Set. If it is not set, the keys are fetched from the issuer.
     #[serde(default)]
     pub(super) keys_file: Option<PathBuf>,
     #[serde(default)]
@@ -45,7 +45,7 @@ pub(super) fn default_claim() -> String {
     "groups".to_owned()
 }
 
-/// Where an issuer does what: its OpenID configuration.
+/// The issuer's OpenID configuration.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Endpoints {
     issuer: String,
@@ -55,40 +55,40 @@ pub(super) struct Endpoints {
     pub(super) userinfo_endpoint: Option<String>,
 }
 
-/// A key, and the one algorithm that it is for.
+/// A public key and the only algorithm that it may be used with.
 struct TokenKey {
     id: Option<String>,
     algorithm: Algorithm,
     key: DecodingKey,
 }
 
-/// What is known of an issuer.
+/// The fetched keys and endpoints of an issuer, and the tokens verified with them.
 #[derive(Default)]
 struct Known {
     keys: Option<Arc<[TokenKey]>>,
     endpoints: Option<Endpoints>,
     fetched: Option<Instant>,
     complaint: String,
-    /// The owners of tokens that these keys have signed.
+    /// The subjects of verified tokens, by token.
     owners: HashMap<String, Arc<Owner>>,
 }
 
-/// Whom a token belongs to.
+/// The subject of a token.
 pub(super) struct Owner {
-    /// For the audit log.
+    /// The name in the audit log.
     pub(super) name: String,
     pub(super) names: Vec<Name>,
-    /// When the token ends, in Unix seconds.
+    /// Expiry of the token, in Unix seconds.
     until: u64,
 }
 
-/// Somebody whose tokens are accepted.
+/// An issuer whose tokens are accepted.
 pub(super) struct Issuer {
     settings: IssuerSettings,
     known: Mutex<Known>,
 }
 
-/// What a valid token says about its holder.
+/// The claims of a valid token.
 #[derive(Debug, Deserialize)]
 pub(super) struct Claims {
     pub(super) sub: String,
@@ -97,7 +97,7 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// The texts of a claim that is a list, or one text.
+    /// The values of a claim that is a string or a list of strings.
     pub(super) fn texts(&self, claim: &str) -> Vec<String> {
         match self.others.get(claim) {
             Some(Value::String(one)) => vec![one.clone()],
@@ -107,19 +107,19 @@ impl Claims {
     }
 }
 
-/// Why a token is not accepted.
+/// The reason why a token is not accepted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Unverified {
-    /// It was not issued by this issuer for this audience, is too old, or was changed.
+    /// The token has another issuer or audience, has expired, or has an invalid signature.
     #[error("the token is not valid")]
     Invalid,
-    /// Nobody can say yet.
+    /// The issuer's keys have not been fetched yet.
     #[error("the keys of {0} are not known yet")]
     KeysUnknown(String),
 }
 
 impl Issuer {
-    /// `keys`: what is in its file.
+    /// Creates an issuer. `keys` is the content of its `keys_file`.
     pub(super) fn new(settings: IssuerSettings, keys: Option<&[u8]>) -> Result<Self, String> {
         let url = settings.keys_url.as_ref().unwrap_or(&settings.issuer);
         if settings.keys_file.is_none() {
@@ -135,12 +135,12 @@ impl Issuer {
         self.known.lock().endpoints.clone()
     }
 
-    /// What a token says, if this issuer has signed it for this audience.
+    /// Returns the claims of a token if this issuer signed it for the configured audience.
     pub(super) fn verify(&self, token: &str) -> Result<Claims, Unverified> {
         let id = jsonwebtoken::decode_header(token).map_err(|_| Unverified::Invalid)?.kid;
         let keys = self.known.lock().keys.clone();
         let keys = keys.ok_or_else(|| Unverified::KeysUnknown(self.settings.issuer.clone()))?;
-        // Without an id, there must be no choice.
+        // A token without a key id is accepted only if there is a single key.
         let is_meant =
             |key: &&TokenKey| if id.is_some() { key.id.is_none() || key.id == id } else { keys.len() == 1 };
         let key = keys.iter().find(is_meant).ok_or(Unverified::Invalid)?;
@@ -154,8 +154,8 @@ impl Issuer {
         Ok(data.claims)
     }
 
-    /// Whom a token belongs to, if it is valid. Checking its signature takes more CPU time than a small write, so that is
-    /// done once.
+    /// Returns the subject of a valid token. The result is cached, because checking a signature takes more
+    /// CPU time than a small write.
     pub(super) fn owner(&self, token: &str) -> Result<Arc<Owner>, Unverified> {
         let now = jsonwebtoken::get_current_timestamp();
         let remembered = self.known.lock().owners.get(token).cloned();
@@ -175,7 +175,7 @@ impl Issuer {
         Ok(owner)
     }
 
-    /// Fetches the keys if it is time.
+    /// Fetches the keys if they are due.
     pub(super) async fn refresh(&self) {
         let is_due = {
             let known = self.known.lock();
@@ -231,7 +231,7 @@ impl Issuer {
     }
 }
 
-/// A client that goes nowhere but where it is told.
+/// An HTTP client that does not follow redirects.
 pub(super) fn client() -> Result<Client, String> {
     let builder = Client::builder().redirect(redirect::Policy::none()).timeout(ANSWER_WITHIN);
     builder.build().map_err(|error| error.to_string())
@@ -251,7 +251,7 @@ pub(super) async fn fetch<T: DeserializeOwned>(request: reqwest::RequestBuilder)
         .map_err(|error| format!("{} answers with something else: {error}", answer.url()))
 }
 
-/// Refuses to trust what anybody on the way could have written.
+/// Requires HTTPS, except on loopback, so that responses cannot be forged in transit.
 pub(super) fn check_url(text: &str) -> Result<(), String> {
     let url = Url::parse(text).map_err(|error| format!("invalid URL {text:?}: {error}"))?;
     let is_local = matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"));
@@ -262,7 +262,7 @@ pub(super) fn check_url(text: &str) -> Result<(), String> {
     }
 }
 
-/// The keys in a file: a set, or one in PEM.
+/// Parses a key file: a JSON Web Key Set, or one key in PEM.
 fn keys_in(file: &[u8]) -> Result<Vec<TokenKey>, String> {
     if file.trim_ascii_start().starts_with(b"{") {
         let set: JwkSet =
@@ -274,7 +274,7 @@ fn keys_in(file: &[u8]) -> Result<Vec<TokenKey>, String> {
             Ok(keys)
         };
     }
-    // The reader takes every curve.
+    // The PEM parser accepts every curve.
     let is_p256 =
         |key: &DecodingKey| key.try_get_as_bytes().is_ok_and(|point| point.len() == P256_POINT_BYTES);
     let kinds = [
@@ -287,7 +287,7 @@ fn keys_in(file: &[u8]) -> Result<Vec<TokenKey>, String> {
     Ok(vec![TokenKey { id: None, algorithm, key }])
 }
 
-/// Those of a set that sign tokens by an algorithm that is accepted.
+/// The signing keys of a set that use a supported algorithm.
 fn usable(set: &JwkSet) -> Vec<TokenKey> {
     let usable = |jwk: &Jwk| {
         let (algorithm, declared) = match &jwk.algorithm {
@@ -326,7 +326,7 @@ mod tests {
         Issuer::new(settings, Some(keys.as_bytes())).expect("valid")
     }
 
-    /// An Ed25519 key: to sign with, and in PEM to check with.
+    /// An Ed25519 key pair: the signing key, and the public key in PEM.
     fn key() -> (EncodingKey, String) {
         let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("a key");
         (EncodingKey::from_ed_pem(pair.serialize_pem().as_bytes()).expect("the same"), pair.public_key_pem())
@@ -370,7 +370,7 @@ mod tests {
         assert!(issuer.owner(&token[..token.len() - 4]).is_err());
     }
 
-    /// Each line changes one thing.
+    /// Each case changes one property of a valid token.
     #[test]
     fn anything_wrong_with_a_token_is_refused() {
         let ((key, public), (foreign, _)) = (key(), key());
@@ -396,7 +396,7 @@ mod tests {
             assert!(issuer.verify(&signed(&claims, &key)).is_err(), "{claims}");
         }
         assert!(issuer.verify(&signed(&claims(), &foreign)).is_err());
-        // The public key as a secret: the oldest trick.
+        // Algorithm confusion: the public key as an HMAC secret.
         let secret = EncodingKey::from_secret(public.as_bytes()).expect("a key");
         let tricked = encode(&Header::new(Algorithm::HS256), &claims(), &secret).expect("signs");
         assert!(issuer.verify(&tricked).is_err());

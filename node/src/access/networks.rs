@@ -1,4 +1,5 @@
-//! Where notifications may go. Tenants write the addresses, so these must not lead into the operator's own network.
+//! Restricts the addresses of notification receivers. Tenants configure these addresses, so they must not
+//! reach the operator's private networks (SSRF).
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -34,12 +35,12 @@ const PRIVATE: [&str; 24] = [
     "ff00::/8",
 ];
 
-/// The private networks that notifications may go to.
+/// The private networks to which notifications may be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Networks(pub(crate) Vec<IpNet>);
 
 impl Networks {
-    /// Whether a notification may go to an address.
+    /// Whether a notification may be sent to an address.
     fn allow(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let is_in = |network: &str| network.parse::<IpNet>().expect("valid").contains(&address);
@@ -47,7 +48,7 @@ impl Networks {
             || !PRIVATE.iter().any(|network| is_in(network))
     }
 
-    /// The addresses of a host to which a notification may go.
+    /// Resolves a host and returns its allowed addresses.
     pub(crate) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
         let host = host.trim_matches(['[', ']']);
         let found = tokio::net::lookup_host((host, port)).await;
@@ -65,7 +66,8 @@ impl Networks {
         }
     }
 
-    /// Refuses an address that is written out. Names are resolved, and checked, when a connection is made.
+    /// Rejects a URL with a private IP address. Host names are checked when they are resolved for a
+    /// connection.
     pub(crate) fn check(&self, url: &str) -> Result<(), String> {
         let url = Url::parse(url).map_err(|error| format!("invalid address of a receiver: {error}"))?;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);

@@ -1,4 +1,4 @@
-//! A provider who knows people and their groups, by OpenID Connect.
+//! OpenID Connect client for signing users in to the web UI.
 
 use std::path::PathBuf;
 
@@ -24,27 +24,28 @@ pub(super) struct SignInSettings {
     client_id: String,
     #[serde(default)]
     pub(super) client_secret_file: Option<PathBuf>,
-    /// Where browsers reach Saturn.
+    /// The external URL of Saturn.
     url: String,
-    /// What Saturn asks the provider for, besides who it is.
+    /// The scopes to request besides `openid`.
     #[serde(default = "default_scopes")]
     scopes: Vec<String>,
     #[serde(default = "issuers::default_claim")]
     groups_claim: String,
 }
 
-/// People are called by their names or addresses then, instead of by a number.
+/// With these scopes, users are shown by name or email address instead of by an opaque id.
 fn default_scopes() -> Vec<String> {
     ["email", "profile"].map(str::to_owned).into()
 }
 
+/// The OpenID Connect provider of the web configuration.
 pub(super) struct Provider {
     settings: SignInSettings,
     secret: Option<String>,
     pub(super) issuer: Issuer,
 }
 
-/// What must be the same when the browser comes back from the provider.
+/// The values of a sign-in that must match when the browser returns from the provider.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Attempt {
     pub(super) state: String,
@@ -52,7 +53,7 @@ pub(super) struct Attempt {
     verifier: String,
 }
 
-/// The token endpoint also returns what says who signed in.
+/// The additional field of the token response that identifies the user.
 #[derive(Debug, Serialize, Deserialize)]
 struct IdToken {
     id_token: String,
@@ -74,7 +75,7 @@ type Client = oauth2::Client<
 >;
 
 impl Provider {
-    /// `secret`: what is in its file.
+    /// Creates a provider. `secret` is the content of `client_secret_file`.
     pub(super) fn new(settings: SignInSettings, secret: Option<&[u8]>) -> Result<Self, String> {
         check_url(&settings.url)?;
         let secret = secret.map(|secret| String::from_utf8_lossy(secret).trim().to_owned());
@@ -88,7 +89,7 @@ impl Provider {
         Ok(Self { issuer: Issuer::new(issuer, None)?, settings, secret })
     }
 
-    /// Whether browsers come with TLS.
+    /// Whether browsers connect with TLS.
     pub(super) fn is_secure(&self) -> bool {
         self.settings.url.starts_with("https:")
     }
@@ -111,7 +112,7 @@ impl Provider {
             .set_redirect_uri(RedirectUrl::new(callback)?))
     }
 
-    /// Where a browser signs in.
+    /// Starts a sign-in. Returns the provider's URL for the browser.
     pub(super) fn begin(&self) -> Result<(Url, Attempt), String> {
         let client = self.client(&self.endpoints()?).map_err(|error| error.to_string())?;
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
@@ -126,7 +127,7 @@ impl Provider {
         Ok((url, Attempt { state: state.into_secret(), nonce, verifier: verifier.into_secret() }))
     }
 
-    /// Who has signed in. The browser came back with `code`.
+    /// Completes a sign-in with the authorization code from the callback.
     pub(super) async fn finish(&self, attempt: Attempt, code: String) -> Result<Person, String> {
         let endpoints = self.endpoints()?;
         let http = issuers::client()?;
@@ -143,7 +144,7 @@ impl Provider {
             return Err("the provider's token is for another sign-in".to_owned());
         }
         let groups = &self.settings.groups_claim;
-        // Some providers keep their tokens small.
+        // Some providers leave the groups out of the token.
         if let Some(url) = endpoints.userinfo_endpoint.filter(|_| !claims.others.contains_key(groups)) {
             let more: Claims =
                 issuers::fetch(http.get(url).bearer_auth(answer.access_token().secret())).await?;

@@ -1,4 +1,4 @@
-//! What people and programs may do by who they are: the section `roles` of the web configuration.
+//! Role-based access control: the section `roles` of the web configuration.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -6,7 +6,7 @@ use saturn_model::TenantId;
 use saturn_ring::{Grant, Scope};
 use serde::Deserialize;
 
-/// An entry of the section.
+/// An entry of the section `roles`.
 #[derive(Debug, Deserialize, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RoleSettings {
@@ -15,7 +15,7 @@ pub(super) struct RoleSettings {
     tenants: Vec<String>,
     #[serde(default)]
     all_tenants: bool,
-    /// Who has it.
+    /// The members of the role.
     #[serde(default)]
     users: Vec<String>,
     #[serde(default)]
@@ -46,19 +46,19 @@ impl Role {
     }
 }
 
-/// A name that somebody has proved to have. The same text means somebody else in each of them.
+/// An authenticated name. Equal strings of different kinds are different principals.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Name {
-    /// Of the section `basic_auth_users`.
+    /// A user of the section `basic_auth_users`.
     User(String),
-    /// What a token says about its holder.
+    /// The subject of a token.
     Subject(String),
     Group(String),
-    /// In a client's certificate.
+    /// A name in a client certificate.
     Certificate(String),
 }
 
-/// The roles by who has them.
+/// The grants of each principal.
 #[derive(Default)]
 pub(super) struct Roles(HashMap<Name, Vec<Grant>>);
 
@@ -92,7 +92,7 @@ impl Roles {
         self.0.is_empty()
     }
 
-    /// What the holder of all these names may do.
+    /// The grants of a caller with all these principals.
     pub(super) fn of(&self, names: impl IntoIterator<Item = Name>) -> Vec<Grant> {
         names.into_iter().filter_map(|name| self.0.get(&name)).flatten().cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! Texts that the cluster signs for itself and gives to others to keep, so that nodes remember nothing.
+//! Tokens that the cluster signs for itself, such as session cookies, so that nodes need no state for them.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation, get_
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The first one signs, all are accepted.
+/// Signing keys. The first one signs, and all are accepted.
 pub(crate) type Keys = Vec<[u8; 32]>;
 
-/// `iss`: what the text is for, so that none passes for another.
+/// The claims of a token. `iss` holds its purpose, so that it cannot be used for another one.
 #[derive(Serialize, Deserialize)]
 struct Sealed<T> {
     iss: String,
@@ -17,14 +17,14 @@ struct Sealed<T> {
     content: T,
 }
 
-/// Writes something down that is good for one purpose and for some time. Everybody can read it.
+/// Signs a value for one purpose and a limited time. The token is not encrypted.
 pub(crate) fn seal<T: Serialize>(purpose: &str, content: T, lives: Duration, keys: &Keys) -> String {
     let sealed = Sealed { iss: purpose.to_owned(), exp: get_current_timestamp() + lives.as_secs(), content };
     let key = keys.first().and_then(|key| EncodingKey::from_secret(key).ok()).expect("there is a long one");
     jsonwebtoken::encode(&Header::new(Algorithm::HS256), &sealed, &key).expect("texts are JSON")
 }
 
-/// What a text says, if the cluster wrote it for this purpose and its time is not over.
+/// Returns the value of a token if the cluster signed it for this purpose and it has not expired.
 pub(crate) fn unseal<T: DeserializeOwned>(purpose: &str, text: &str, keys: &Keys) -> Option<T> {
     let mut rules = Validation::new(Algorithm::HS256);
     rules.set_issuer(&[purpose]);

@@ -1,4 +1,4 @@
-//! What a browser remembers of its person: cookies that the cluster signs for itself.
+//! Browser sessions, stored in signed cookies.
 
 use std::time::Duration;
 
@@ -10,28 +10,28 @@ use serde::{Deserialize, Serialize};
 use super::roles::Name;
 use super::sealed::{Keys, seal, unseal};
 
-/// People must sign in again after this time; until then, they keep the groups that they had.
+/// The session cookie. Users keep their groups until it expires and they sign in again.
 pub(super) const SESSION: Cookie = Cookie { name: "saturn_session", lives: Duration::from_secs(8 * 3600) };
-/// Time for typing a password.
+/// The cookie of a sign-in in progress. It lasts long enough to type a password.
 pub(super) const ATTEMPT: Cookie = Cookie { name: "saturn_sign_in", lives: Duration::from_secs(600) };
 
-/// A kind of cookie.
+/// The name and lifetime of a cookie.
 pub(super) struct Cookie {
     name: &'static str,
     lives: Duration,
 }
 
-/// Somebody who has signed in.
+/// A signed-in user.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Person {
     pub(super) sub: String,
-    /// For people to read.
+    /// The display name.
     pub(super) name: String,
     pub(super) groups: Vec<String>,
 }
 
 impl Person {
-    /// Who has signed in with this browser.
+    /// Returns the user of the request's session cookie.
     pub(super) fn signed_in(headers: &HeaderMap, keys: &Keys) -> Option<Self> {
         SESSION.unseal(headers, keys)
     }
@@ -42,12 +42,12 @@ impl Person {
 }
 
 impl Cookie {
-    /// Tells the browser to keep something.
+    /// The `Set-Cookie` value that stores `content`.
     pub(super) fn keep<T: Serialize>(&self, content: T, keys: &Keys, is_secure: bool) -> HeaderValue {
         self.header(&seal(self.name, content, self.lives, keys), self.lives, is_secure)
     }
 
-    /// Tells the browser to forget it.
+    /// The `Set-Cookie` value that removes the cookie.
     pub(super) fn forget(&self, is_secure: bool) -> HeaderValue {
         self.header("", Duration::ZERO, is_secure)
     }
@@ -59,7 +59,7 @@ impl Cookie {
         text.parse().expect("tokens are plain text")
     }
 
-    /// What the browser has kept, if the cluster wrote it and its time is not over.
+    /// Returns the content of the cookie if its signature is valid and it has not expired.
     pub(super) fn unseal<T: DeserializeOwned>(&self, headers: &HeaderMap, keys: &Keys) -> Option<T> {
         let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
         let mut pairs =
@@ -77,14 +77,14 @@ mod tests {
     fn a_cookie_counts_for_its_purpose_and_its_time() {
         let (old, new) = (vec![[1; 32]], vec![[2; 32]]);
         let person = || Person { sub: "1".into(), name: "ann".into(), groups: vec!["sre".into()] };
-        // What a browser sends after it got this.
+        // The request headers of a browser that received this cookie.
         let sent = |kept: HeaderValue| {
             let pair = kept.to_str().expect("plain").split(';').next().expect("a pair").to_owned();
             let text = format!("other=1; {pair}").replace(ATTEMPT.name, SESSION.name);
             HeaderMap::from_iter([(COOKIE, text.parse::<HeaderValue>().expect("plain"))])
         };
         let headers = sent(SESSION.keep(person(), &old, true));
-        // During a rotation of the secret, both are good.
+        // During a secret rotation, both keys are accepted.
         let both = [&new[..], &old[..]].concat();
         assert!(Person::signed_in(&headers, &both).is_some_and(|person| person.groups == ["sre"]));
         assert!(Person::signed_in(&headers, &new).is_none());

@@ -1,4 +1,4 @@
-//! The pages that a browser passes on its way in and out.
+//! Sign-in and sign-out endpoints for browsers.
 
 use std::sync::Arc;
 
@@ -21,6 +21,7 @@ use super::web_config::Web;
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 
+/// The routes of the sign-in flow, and `/-/whoami`.
 pub(crate) fn routes(credentials: Arc<Credentials>) -> Router {
     Router::new()
         .route("/-/sign-in", get(begin))
@@ -30,7 +31,7 @@ pub(crate) fn routes(credentials: Arc<Credentials>) -> Router {
         .with_state(credentials)
 }
 
-/// Sends a browser that may not see a page to the sign-in, if people can sign in.
+/// The redirect to the sign-in for a browser that requests a page, if sign-in is configured.
 pub(super) fn invitation(credentials: &Credentials, request: &Request) -> Option<Redirect> {
     let accepts = request.headers().get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let is_page = request.method() == Method::GET && accepts.contains("text/html");
@@ -48,8 +49,8 @@ fn configured(web: &Web) -> Result<&Provider, ApiError> {
     })
 }
 
-/// Whether a browser that follows this link stays on this server. Browsers drop tabs and line ends from links, and
-/// take `\` for `/`.
+/// Whether a link stays on this server. Browsers remove tabs and line breaks from links, and treat `\` as
+/// `/`.
 fn is_own_page(link: &str) -> bool {
     let rest = link.strip_prefix('/');
     rest.is_some_and(|rest| !rest.starts_with(['/', '\\']) && !rest.contains(char::is_control))
@@ -60,7 +61,7 @@ struct BeginParams {
     to: Option<String>,
 }
 
-/// `GET /-/sign-in`: on to the provider.
+/// `GET /-/sign-in`: redirects to the provider.
 async fn begin(
     State(credentials): State<Arc<Credentials>>,
     Query(params): Query<BeginParams>,
@@ -81,7 +82,7 @@ struct FinishParams {
     error_description: Option<String>,
 }
 
-/// `GET /-/sign-in/callback`: back from the provider.
+/// `GET /-/sign-in/callback`: completes the sign-in when the browser returns from the provider.
 async fn finish(
     State(credentials): State<Arc<Credentials>>,
     Query(params): Query<FinishParams>,
@@ -135,7 +136,7 @@ fn no_role(person: &Person) -> ApiError {
     ))
 }
 
-/// `GET /-/whoami`: what this server would allow the caller, so that pages show only what works.
+/// `GET /-/whoami`: the caller's permissions, so that the web UI shows only the actions that are allowed.
 async fn whoami(State(credentials): State<Arc<Credentials>>, request: Request) -> Result<Response, ApiError> {
     let (parts, _) = request.into_parts();
     let caller = match credentials.identify(&parts).await {
@@ -145,7 +146,7 @@ async fn whoami(State(credentials): State<Arc<Credentials>>, request: Request) -
     };
     let answer = serde_json::json!({
         "name": caller.as_ref().map(|caller| &caller.name),
-        // The tenants of each scope; null stands for all.
+        // The tenants of each scope; null means all tenants.
         "scopes": caller.as_ref().map(Caller::scopes).unwrap_or_default(),
         "operates": caller.as_ref().is_some_and(|caller| caller.check(Right::Operate).is_ok()),
         "defaultTenant": credentials.now.serving().ok().and_then(|serving| serving.coordinator.tenants().unnamed.clone()),
@@ -157,7 +158,7 @@ async fn whoami(State(credentials): State<Arc<Credentials>>, request: Request) -
     Ok(response)
 }
 
-/// `GET /-/sign-out`: the browser forgets the session.
+/// `GET /-/sign-out`: removes the session cookie.
 async fn sign_out(State(credentials): State<Arc<Credentials>>) -> Result<Response, ApiError> {
     let web = credentials.web.now();
     let cookie = SESSION.forget(configured(&web)?.is_secure());

@@ -19,15 +19,15 @@ use super::caller::Caller;
 use crate::api::error::ApiError;
 use crate::life::Now;
 
-/// VictoriaMetrics's tenants are pairs of numbers, which do not correspond to names.
+/// Tenant headers of VictoriaMetrics. Its tenants are pairs of numbers, which do not map to names.
 const NUMBERED_TENANT_HEADERS: [&str; 2] = ["AccountID", "ProjectID"];
-/// Between the names of several tenants.
+/// Separates the tenants of a federated query.
 const SEPARATOR: char = '|';
 
 /// The tenant of a request, with its settings.
 pub(crate) struct Tenant(pub(crate) Arc<saturn_replication::Tenant>);
 
-/// The tenants of a query, each once. There is at least one.
+/// The distinct tenants of a query. There is at least one.
 pub(crate) struct Tenants {
     all: Vec<Arc<saturn_replication::Tenant>>,
     is_critical: bool,
@@ -35,7 +35,7 @@ pub(crate) struct Tenants {
 }
 
 impl Tenants {
-    /// Those of a query that came to another node.
+    /// The tenants of a query that another node forwarded.
     pub(crate) fn of(all: Vec<Arc<saturn_replication::Tenant>>, by: String, is_critical: bool) -> Self {
         Self { all, is_critical, by }
     }
@@ -44,7 +44,7 @@ impl Tenants {
         self.all.iter().map(|tenant| &**tenant)
     }
 
-    /// On whose behalf the request reads.
+    /// The tenants, their strictest limits and the caller.
     pub(crate) fn asker(&self) -> Asker {
         let limits = self.all.iter().map(|tenant| tenant.limits.clone());
         Asker {
@@ -64,7 +64,7 @@ impl Tenants {
     }
 }
 
-/// What came of looking for them, kept with the request.
+/// The result of tenant resolution, stored in the request's extensions.
 #[derive(Clone)]
 pub(super) struct Found(Result<Vec<Arc<saturn_replication::Tenant>>, ApiError>);
 
@@ -74,7 +74,7 @@ impl Found {
     }
 }
 
-/// On whose behalf a request about one tenant reads.
+/// The query context of a request for one tenant.
 pub(crate) fn asker(tenant: &saturn_replication::Tenant) -> Asker {
     let (tenants, limits) = (vec![tenant.id.clone()], tenant.limits.clone());
     Asker { tenants, limits, is_critical: false, by: String::new() }
@@ -106,7 +106,8 @@ impl<S: Sync> FromRequestParts<S> for Tenant {
     }
 }
 
-/// The names in a request that the caller may use. None: that of the default tenant.
+/// Returns the tenant names of a request, after checking that the grant covers them. An empty set means the
+/// default tenant.
 pub(super) async fn named(
     parts: &mut Parts,
     grant: &Grant,
@@ -147,7 +148,7 @@ pub(super) async fn named(
     }
 }
 
-/// The tenants of these names, with what holds for them now.
+/// Looks up the current settings of the tenants, and rejects suspended ones.
 pub(super) fn found(names: &BTreeSet<TenantId>, now: &Now, is_operator: bool) -> Found {
     let find = || {
         let coordinator = &now.serving()?.coordinator;
@@ -168,7 +169,8 @@ pub(super) fn found(names: &BTreeSet<TenantId>, now: &Now, is_operator: bool) ->
     }))
 }
 
-/// The tenant, if all sources that name one agree. A proxy that checks one of the sources can rely on this.
+/// Returns the tenant name if all sources that give one agree. A proxy that checks one of the sources can
+/// rely on this.
 fn the_one_named<'a>(sources: &'a [(&str, Option<String>)]) -> Result<Option<&'a str>, ApiError> {
     let mut named = sources.iter().filter_map(|(source, name)| Some((source, name.as_deref()?)));
     let Some((source, name)) = named.next() else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! TLS of the HTTP listener, by the rules of Prometheus's `tls_server_config`.
+//! TLS for the HTTP listener, configured like Prometheus's `tls_server_config`.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use x509_parser::extensions::GeneralName;
 
-/// What is wrong with a file.
+/// An error in a configuration file.
 #[derive(Debug, thiserror::Error)]
 #[error("{path}: {text}")]
 pub(crate) struct Problem {
@@ -30,7 +30,7 @@ impl Problem {
     }
 }
 
-/// The keys, as Prometheus has them.
+/// The section `tls_server_config`, with the keys of Prometheus.
 #[derive(Debug, Default, Deserialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct TlsSettings {
@@ -48,7 +48,7 @@ pub(super) struct TlsSettings {
     _prefer_server_cipher_suites: bool,
 }
 
-/// Whether clients need a certificate. Prometheus also has two types that accept certificates of anybody.
+/// Whether clients need a certificate. Prometheus has two more types, which accept any certificate.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq)]
 enum ClientAuth {
     #[default]
@@ -88,7 +88,7 @@ impl Curve {
     }
 }
 
-/// What is in the files.
+/// The contents of the certificate and key files.
 #[derive(PartialEq)]
 pub(super) struct Material {
     certificate: Vec<u8>,
@@ -96,18 +96,18 @@ pub(super) struct Material {
     client_authorities: Option<Vec<u8>>,
 }
 
-/// TLS with one certificate.
+/// A TLS acceptor with one server certificate.
 pub(super) struct Tls {
     acceptor: TlsAcceptor,
     client_auth: ClientAuth,
-    /// One of these must be in a client's certificate, if there are any.
+    /// If not empty, a client certificate must contain one of these names.
     allowed_names: Vec<String>,
-    /// When the certificate ends, in Unix seconds.
+    /// Expiry of the server certificate, in Unix seconds.
     expires: i64,
 }
 
 impl TlsSettings {
-    /// Reads the files. Their paths count from the folder of the configuration.
+    /// Reads the files. Relative paths start at the directory of the configuration file.
     pub(super) fn read(&self, path: &Path, folder: &Path) -> Result<Material, Problem> {
         let read = |file: &Path| {
             let file = folder.join(file);
@@ -163,13 +163,13 @@ impl TlsSettings {
         if versions.is_empty() { Err("min_version is above max_version".to_owned()) } else { Ok(versions) }
     }
 
-    /// The ciphers and curves that the file allows, of those that are safe.
+    /// The supported cipher suites and curves that the configuration allows.
     fn provider(&self) -> Result<CryptoProvider, String> {
         let mut provider = aws_lc_rs::default_provider();
         if !self.cipher_suites.is_empty() {
             let name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite());
             let known: Vec<String> = provider.cipher_suites.iter().map(name).collect();
-            // As in Prometheus, the list is about TLS 1.2 only.
+            // As in Prometheus, the list applies only to TLS 1.2.
             let is_of_13 = |name: &str| name.starts_with("TLS13_");
             if let Some(unknown) = self.cipher_suites.iter().find(|name| !known.contains(name)) {
                 let known: Vec<String> = known.into_iter().filter(|name| !is_of_13(name)).collect();
@@ -232,18 +232,18 @@ fn certificates(key: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, S
 }
 
 impl Tls {
-    /// Whether nobody comes in without a certificate.
+    /// Whether every client needs a certificate.
     pub(super) fn asks_for_certificates(&self) -> bool {
         self.client_auth == ClientAuth::RequireAndVerifyClientCert
     }
 
-    /// When the certificate ends, in Unix seconds.
+    /// Expiry of the server certificate, in Unix seconds.
     pub(super) fn expires(&self) -> i64 {
         self.expires
     }
 
-    /// Shakes hands with a client; returns the names in its certificate, too. An error is the client's: it does not speak
-    /// TLS, or has no certificate that counts.
+    /// Performs the handshake, and also returns the names in the client's certificate. Fails if the client
+    /// does not speak TLS or has no acceptable certificate.
     pub(super) async fn accept(
         &self,
         stream: TcpStream,
@@ -262,14 +262,14 @@ impl Tls {
     }
 }
 
-/// The names in a certificate.
+/// The subject alternative names of a certificate.
 fn names_in(certificate: &[u8]) -> Vec<String> {
     let Ok((_, certificate)) = x509_parser::parse_x509_certificate(certificate) else { return Vec::new() };
     let Ok(Some(names)) = certificate.subject_alternative_name() else { return Vec::new() };
     names.value.general_names.iter().filter_map(text).collect()
 }
 
-/// A name as the file has it.
+/// Formats a name as in `client_allowed_sans`.
 fn text(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => {

@@ -1,6 +1,7 @@
-//! People and programs with a password.
+//! Basic authentication with bcrypt password hashes.
 //!
-//! A password is checked by its slow hash once; after that, the node remembers a fast hash of the whole header, whether it was right or wrong.
+//! A password is checked against its slow hash once. The result, positive or negative, is then cached under a
+//! fast hash of the whole header.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,25 +11,25 @@ use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 
-/// How many passwords are checked at once. Guessing must not take all cores.
+/// Maximum number of concurrent password checks, so that guessing cannot use all cores.
 const CHECKS_MAX: usize = 2;
-/// How many headers are remembered. Each user needs one. Wrong ones make room.
+/// Size of the cache. Each user needs one entry; negative results are evicted first.
 const REMEMBERED_MAX: usize = 10_000;
 
-/// The users of a file.
+/// The users of the web configuration.
 #[derive(Clone)]
 pub(super) struct Users(Arc<Inner>);
 
 struct Inner {
-    /// By name, the bcrypt hash of the password.
+    /// The bcrypt hash of each user's password.
     hashes: BTreeMap<String, String>,
-    /// Whether it was right.
+    /// Cached results, by the hash of the header.
     checked: Mutex<HashMap<[u8; 32], bool>>,
     checks: Arc<Semaphore>,
 }
 
 impl Users {
-    /// `None` if there are none.
+    /// Returns `None` if there are no users.
     pub(super) fn new(hashes: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
         for (name, hash) in hashes {
             if name.contains(':') {
@@ -48,7 +49,7 @@ impl Users {
         Ok((!hashes.is_empty()).then(|| Self(Arc::new(inner))))
     }
 
-    /// Whether an `Authorization` header is right, if it was checked before.
+    /// The cached result for an `Authorization` header.
     pub(super) fn remembers(&self, header: &[u8]) -> Option<bool> {
         let digest: [u8; 32] = Sha256::digest(header).into();
         self.0.checked.lock().get(&digest).copied()
@@ -62,13 +63,13 @@ impl Users {
         let digest: [u8; 32] = Sha256::digest(header).into();
         let Ok(Some((name, password))) = name_and_password(header) else { return false };
         let Ok(place) = Arc::clone(&self.0.checks).acquire_owned().await else { return false };
-        // A sender opens several connections at once, and all but the first have waited here.
+        // A client opens several connections at once, and all but the first have waited for the permit.
         if let Some(is_right) = self.remembers(header) {
             return is_right;
         }
         let users = Arc::clone(&self.0);
         let check = move || {
-            // The check goes on if the client hangs up, so it keeps its place.
+            // The check continues if the client disconnects, so it holds the permit.
             let _place = place;
             let is_right = users.is_password(&name, &password);
             let mut checked = users.checked.lock();
@@ -87,19 +88,19 @@ impl Users {
 impl Inner {
     fn is_password(&self, name: &str, password: &str) -> bool {
         let own = self.hashes.get(name);
-        // A name that does not exist takes as long as a wrong password.
+        // An unknown user takes as long as a wrong password.
         let hash = own.or_else(|| self.hashes.values().next());
         let is_match = hash.is_some_and(|hash| bcrypt::verify(password, hash).unwrap_or(false));
         is_match && own.is_some()
     }
 }
 
-/// A header that begins like basic authentication and is none.
+/// An `Authorization` header with the scheme `Basic` that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 #[error("the Authorization header is not valid basic authentication")]
 pub(super) struct Malformed;
 
-/// What an `Authorization` header says; `None` if it is of another scheme.
+/// Decodes the user name and password of an `Authorization` header. Returns `None` for other schemes.
 pub(super) fn name_and_password(header: &[u8]) -> Result<Option<(String, String)>, Malformed> {
     let Some((scheme, encoded)) = std::str::from_utf8(header).ok().and_then(|text| text.split_once(' '))
     else {
@@ -126,7 +127,7 @@ mod tests {
     async fn only_the_password_of_a_user_passes() {
         let hash = bcrypt::hash("correct horse", 4).expect("hashes");
         let users = Users::new(&BTreeMap::from([("ann".to_owned(), hash)])).expect("valid").expect("one");
-        // The second time it is remembered.
+        // The second result comes from the cache.
         for _ in 0..2 {
             assert!(users.has(&header("ann:correct horse")).await);
             for wrong in ["ann:wrong", "ann:", "bob:correct horse", ":correct horse", "ann"] {
@@ -136,7 +137,7 @@ mod tests {
         }
     }
 
-    /// Otherwise guessing would take all cores: ask, hang up, ask again.
+    /// Otherwise a client could use all cores by disconnecting and retrying.
     #[tokio::test]
     async fn a_check_keeps_its_place_when_the_client_hangs_up() {
         let hash = bcrypt::hash("correct horse", 10).expect("hashes");

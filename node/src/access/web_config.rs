@@ -1,7 +1,8 @@
-//! Who may use the HTTP API, and its TLS, in the format of Prometheus's `web.config.file` with three more sections.
+//! The web configuration file: TLS and users in the format of Prometheus's `web.config.file`, plus roles,
+//! token issuers and sign-in.
 //!
-//! The node reads the file, and the certificates that it names, again while it runs: changes need no restart. If they
-//! are wrong then, the last good ones stay in force, and the log and a metric say so.
+//! The node reloads the file and the certificates that it names while it runs. If they are invalid, the last
+//! valid configuration stays in effect, and the log and a metric report the error.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,9 +24,9 @@ use super::roles::{RoleSettings, Roles};
 use super::tls::{Material, Problem, Tls, TlsSettings};
 use super::users::Users;
 
-/// Time between two looks at the files.
+/// How often the files are checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Headers that the file may add to answers, as in Prometheus.
+/// The response headers that the file may set, as in Prometheus.
 const HEADERS: [&str; 5] = [
     "Content-Security-Policy",
     "X-Frame-Options",
@@ -34,7 +35,7 @@ const HEADERS: [&str; 5] = [
     "Strict-Transport-Security",
 ];
 
-/// The file, key by key.
+/// The sections of the file.
 #[derive(Debug, Default, Deserialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 struct Settings {
@@ -59,41 +60,41 @@ impl Default for HttpSettings {
     }
 }
 
-/// What the file says, ready for use.
+/// A loaded web configuration.
 #[derive(Default)]
 pub(crate) struct Web {
-    /// What it was made from.
+    /// The files that it was loaded from.
     files: Files,
-    /// Plain HTTP without it.
+    /// `None` means plain HTTP.
     pub(super) tls: Option<Tls>,
-    /// Everybody may use the API without them.
+    /// The users of basic authentication, if there are any.
     pub(super) users: Option<Users>,
-    /// Without them, users and certificates may use all tenants.
+    /// Without roles, users and certificates may access all tenants.
     pub(super) roles: Roles,
     pub(super) issuers: Vec<Issuer>,
-    /// People can sign in with it.
+    /// The OpenID Connect provider, if sign-in is configured.
     pub(super) provider: Option<Provider>,
-    /// Added to each answer.
+    /// Headers that are added to every response.
     pub(super) headers: HeaderMap,
 }
 
 impl Web {
-    /// Whether the file keeps strangers out.
+    /// Whether the configuration rejects unauthenticated clients.
     fn is_closed(&self) -> bool {
         self.knows_names() || self.asks_for_certificates()
     }
 
-    /// Whether it says who may come in. Tokens and sign-in do not work without roles.
+    /// Whether the configuration has users or roles. Tokens and sign-in do not work without roles.
     fn knows_names(&self) -> bool {
         self.users.is_some() || !self.roles.is_empty()
     }
 
-    /// Whether nobody comes in without a certificate.
+    /// Whether every client needs a certificate.
     fn asks_for_certificates(&self) -> bool {
         self.tls.as_ref().is_some_and(Tls::asks_for_certificates)
     }
 
-    /// Whether whoever comes in needs no name and no key.
+    /// Whether a client that can connect needs no further credentials.
     pub(super) fn is_open(&self, allows_anonymous: bool) -> bool {
         !self.knows_names() && (allows_anonymous || self.asks_for_certificates())
     }
@@ -105,14 +106,14 @@ impl Web {
     }
 }
 
-/// The file's present state. Clones share it.
+/// Handle to the current web configuration. Clones share the same state.
 #[derive(Clone, Default)]
 pub(crate) struct WebConfig {
     path: Option<PathBuf>,
     web: Arc<RwLock<Arc<Web>>>,
 }
 
-/// Equal if they come from the same file.
+/// Two handles are equal if they read the same file.
 impl PartialEq for WebConfig {
     fn eq(&self, other: &Self) -> bool {
         self.path == other.path
@@ -121,7 +122,7 @@ impl PartialEq for WebConfig {
 
 impl Eq for WebConfig {}
 
-/// Without the passwords.
+/// Omits the passwords.
 impl fmt::Debug for WebConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("WebConfig").field(&self.path).finish()
@@ -135,23 +136,23 @@ impl WebConfig {
         Ok(Self { path: Some(path), web: Arc::new(RwLock::new(Arc::new(web))) })
     }
 
-    /// What is in force now.
+    /// The configuration that is in effect.
     pub(super) fn now(&self) -> Arc<Web> {
         Arc::clone(&self.web.read())
     }
 
-    /// Whether strangers cannot use the API.
+    /// Whether the configuration rejects unauthenticated clients.
     pub(crate) fn is_closed(&self) -> bool {
         self.now().is_closed()
     }
 
-    /// When the certificate ends, in Unix seconds; `None` without one.
+    /// Expiry of the server certificate, in Unix seconds. `None` without TLS.
     pub(crate) fn expires(&self) -> Option<i64> {
         self.now().tls.as_ref().map(Tls::expires)
     }
 
-    /// Takes changes of the files and of the issuers' keys into force, for ever. Passwords that were removed are refused
-    /// from then on.
+    /// Reloads the files and the issuers' keys when they change. Never returns. Removed passwords are
+    /// rejected after the reload.
     pub(crate) async fn follow(self, registry: Arc<Mutex<Registry>>, audit: Audit) {
         let Some(path) = self.path.clone() else { return std::future::pending().await };
         let keys = async {
@@ -182,13 +183,13 @@ impl WebConfig {
         }
     }
 
-    /// Takes the files into force if they have changed.
+    /// Reloads the files if they have changed.
     async fn renew(&self, path: &Path, audit: &Audit) -> Result<(), Problem> {
         let (file, now) = (path.to_owned(), self.now());
-        // They may be on a disk that is slow to answer.
+        // The files may be on a slow disk.
         let changed = tokio::task::spawn_blocking(move || changed(&file, &now)).await;
         let Some(web) = changed.expect("reading files does not panic")? else { return Ok(()) };
-        // Otherwise tokens would be refused for a moment.
+        // Fetch the keys first, or tokens would be rejected for a moment.
         web.refresh().await;
         *self.web.write() = Arc::new(web);
         tracing::info!(path = %path.display(), "the changed web configuration is in force");
@@ -202,14 +203,14 @@ impl WebConfig {
     }
 }
 
-/// What the files say if they have changed.
+/// Loads the files if they differ from the current configuration.
 fn changed(path: &Path, now: &Web) -> Result<Option<Web>, Problem> {
     let files = Files::read(path)?;
     if files == now.files {
         return Ok(None);
     }
     let web = files.load(path)?;
-    // Whoever may come in is not left to a mistake in the file.
+    // A mistake in the file must not turn authentication off.
     if now.is_closed() && !web.is_closed() {
         let text = "no users are left, so everybody could come in: add one, or restart the node to allow it";
         return Err(Problem::new(path, text));
@@ -217,12 +218,12 @@ fn changed(path: &Path, now: &Web) -> Result<Option<Web>, Problem> {
     Ok(Some(web))
 }
 
-/// The content of the file and of the files that it names.
+/// The contents of the configuration file and of the files that it names.
 #[derive(Default, PartialEq)]
 struct Files {
     settings: Settings,
     certificates: Option<Material>,
-    /// Keys and secrets, by the files that the settings name.
+    /// Keys and secrets, by their paths in the configuration.
     named: BTreeMap<PathBuf, Vec<u8>>,
 }
 

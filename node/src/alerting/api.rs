@@ -1,11 +1,7 @@
-//! What clients see of rules and alerts, with the paths of Prometheus, Alertmanager, Mimir and Cortex.
+//! HTTP API of rules and alerts, with the paths of Prometheus, Alertmanager, Mimir and Cortex.
 //!
-//! * `rules.rs`: rules with their states, and the API that changes them.
-//! * `alertmanager.rs`: Alertmanager's API and its configuration. A client that asks for `/api/v1/alerts` may mean the alerts of
-//!   Prometheus or the configuration of Mimir: the latter is below `/am`.
-//! * `dashboards.rs`: dashboards, which are stored beside rules.
-//! * `history.rs`: what happened, who takes care, and older versions; `why.rs`: why an alert fired.
-//! * `acknowledge.rs`: the page for people who follow a link in a notification.
+//! In Prometheus, `/api/v1/alerts` lists alerts; in Mimir it is the Alertmanager configuration. Saturn serves
+//! the latter below `/am`.
 
 mod acknowledge;
 mod alertmanager;
@@ -28,12 +24,12 @@ use super::{Alerting, invitation};
 use crate::api::params::Params;
 use crate::api::small;
 
-/// Largest body of a request with alerts.
+/// Maximum body size of a request that posts alerts.
 const ALERTS_BYTES_MAX: usize = 16 << 20;
-/// What stands before `/api/v2`: nothing for Prometheus and amtool, the others for Grafana.
+/// Path prefixes of `/api/v2`: none for Prometheus and amtool, the others for Grafana.
 const ALERTMANAGERS: [&str; 3] = ["", "/alertmanager", "/am/alertmanager"];
 
-/// Shows rules, alerts and silences.
+/// The routes that list rules, alerts and silences.
 pub(crate) fn reading(alerting: Arc<Alerting>) -> Router {
     let mut routes = Router::new()
         .route("/api/v1/rules", get(rules::rules))
@@ -53,13 +49,13 @@ pub(crate) fn reading(alerting: Arc<Alerting>) -> Router {
     small(routes).with_state(alerting)
 }
 
-/// What somebody sees who has a link of a notification.
+/// The routes of acknowledgement links in notifications.
 pub(crate) fn links(alerting: Arc<Alerting>) -> Router {
     let page = get(acknowledge::show).post(acknowledge::take);
     small(Router::new().route(invitation::PAGE, page)).with_state(alerting)
 }
 
-/// Takes in alerts.
+/// The routes that receive alerts.
 pub(crate) fn sending(alerting: Arc<Alerting>) -> Router {
     let routes = ALERTMANAGERS.iter().fold(Router::new(), |routes, before| {
         routes.route(&format!("{before}/api/v2/alerts"), post(alertmanager::post_alerts))
@@ -67,7 +63,7 @@ pub(crate) fn sending(alerting: Arc<Alerting>) -> Router {
     routes.layer(DefaultBodyLimit::max(ALERTS_BYTES_MAX)).with_state(alerting)
 }
 
-/// Changes rules, the Alertmanager configuration and silences, and shows the texts of the first two.
+/// The routes that change rules, silences and the Alertmanager configuration, or return their YAML.
 pub(crate) fn managing(alerting: Arc<Alerting>) -> Router {
     let mut routes = Router::new()
         .route("/config/v1/rules", get(rules::all_as_mimir))
@@ -91,12 +87,13 @@ pub(crate) fn managing(alerting: Arc<Alerting>) -> Router {
     small(routes).with_state(alerting)
 }
 
-/// Who may give a text as YAML. That has no place for a warning, so a replica answers only if the client has asked for that.
+/// The consistency of a YAML response. YAML cannot carry a warning, so a replica responds only if the client
+/// asks for a partial response.
 fn source_of_yaml(params: &Params) -> Source {
     if params.get("partial_response") == Some("true") { Source::OwnerOrReplica } else { Source::Owner }
 }
 
-/// A text as Mimir and Cortex answer it.
+/// A plain-text response, as Mimir and Cortex send it.
 fn plain(status: StatusCode, text: &str) -> Response {
     (status, format!("{text}\n")).into_response()
 }
@@ -107,7 +104,7 @@ fn yaml(text: String) -> Response {
     response
 }
 
-/// A desk's refusal as plain text.
+/// Converts an error reply of the tenant store to a plain-text response.
 fn refused(reply: &Reply) -> Response {
     let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     plain(status, reply.body.as_str().unwrap_or_default())

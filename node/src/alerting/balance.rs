@@ -1,6 +1,8 @@
-//! Spreads the rules over the nodes. Whoever leads a shard's Raft group evaluates the rules in it; so a node that goes on while the
-//! others are started anew has all rules afterwards. If these take most of the time that it has for rules, it passes some
-//! of its shards on.
+//! Balances rule evaluation across nodes.
+//!
+//! The leader of a shard's Raft group evaluates the rules in that shard, so a node that stays up while the
+//! others restart ends up with all rules. If they use most of its evaluation capacity, it hands some shards
+//! over to other nodes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,17 +18,17 @@ use super::Alerting;
 use super::owner::Owner;
 use super::questions::Ask;
 
-/// The share of the time for rules that a node may use before it passes shards on.
+/// The share of its evaluation capacity above which a node hands shards over.
 const BUSY_MAX: f64 = 0.7;
-/// Voters choose nobody else for 2 seconds after they have heard from their leader.
+/// Voters reject candidates for 2 seconds after they last heard from their leader.
 const SILENCE: Duration = Duration::from_millis(2500);
-/// How long a shard that was passed on is left to others.
+/// How long this node does not take back a shard that it handed over.
 const LEFT_FOR: Duration = Duration::from_secs(10);
 
-/// What a node knows of its own load.
+/// The rule load of this node, and its recent handovers.
 #[derive(Debug, Default)]
 pub(super) struct Balance {
-    /// The share of the time for rules that was used before the last look.
+    /// The share of the evaluation capacity that was used in the last interval.
     busy: Mutex<f64>,
     passed_on: Mutex<HashMap<ShardId, Instant>>,
 }
@@ -36,23 +38,23 @@ impl Balance {
         *self.busy.lock()
     }
 
-    /// Whether others should take over a shard.
+    /// Whether this node recently handed the shard over.
     pub(super) fn is_left(&self, shard: ShardId) -> bool {
         self.passed_on.lock().get(&shard).is_some_and(|since| since.elapsed() < LEFT_FOR)
     }
 }
 
-/// A shard that can be passed on.
+/// A shard that can be handed over.
 struct Load {
     shard: ShardId,
-    /// Its share of the time for rules.
+    /// Its share of the evaluation capacity.
     busy: f64,
-    /// Who could lead it.
+    /// The nodes that could lead it.
     others: Vec<NodeId>,
 }
 
 impl Alerting {
-    /// Looks at the load for ever.
+    /// Measures the load and hands shards over. Never returns.
     pub(super) async fn balance(&self) {
         loop {
             let began = Instant::now();
@@ -83,7 +85,7 @@ impl Alerting {
         });
         let owners: BTreeMap<ShardId, Arc<Owner>> =
             worked.iter().map(|(owner, _)| (owner.shard(), Arc::clone(owner))).collect();
-        // Messages that are under way when a desk moves are sent twice.
+        // Notifications in flight are sent twice when a tenant store moves.
         let movable = worked.iter().filter(|(owner, _)| owner.has_no_desk());
         let shards = movable.map(|(owner, busy)| {
             let shard = owner.shard();
@@ -92,7 +94,7 @@ impl Alerting {
         for (shard, node) in plan(busy, shards.collect(), loads.collect()) {
             tracing::info!(%shard, %node, "the rules of this node take {:.0} % of its time for rules: another node \
                 takes over those in a shard", busy * 100.0);
-            // This can take long where many rules wait for their turn.
+            // This can take long if many rules are waiting to be evaluated.
             owners[&shard].end_between_slots().await;
             self.balance.passed_on.lock().insert(shard, Instant::now());
             self.owned.leave(shard);
@@ -103,7 +105,7 @@ impl Alerting {
         }
     }
 
-    /// Takes over a shard that another node passes on.
+    /// Takes over a shard that another node hands over.
     pub(super) fn lead(&self, shard: ShardId) -> Result<(), String> {
         let cluster = self.now.cluster().map_err(|error| error.to_string())?;
         tasks::spawn("take-over of a shard's Raft group", async move {
@@ -114,7 +116,8 @@ impl Alerting {
     }
 }
 
-/// Which shards to pass on, and to whom: the busiest first, and nobody gets more than this node keeps.
+/// Chooses the shards to hand over, busiest first, and their new leaders. No node gets more load than this
+/// one keeps.
 fn plan(mut busy: f64, mut shards: Vec<Load>, mut loads: BTreeMap<NodeId, f64>) -> Vec<(ShardId, NodeId)> {
     shards.sort_by(|a, b| b.busy.total_cmp(&a.busy));
     let mut passed_on = Vec::new();
@@ -140,7 +143,7 @@ mod tests {
         NodeId::new(name).expect("valid")
     }
 
-    /// What one node with all shards passes on to `b` and `c`.
+    /// The shards that a node with all shards hands over to `b` and `c`.
     fn passed_on(shares: &[f64], b: f64, c: f64) -> Vec<(u16, String)> {
         let shards = (0..).zip(shares).map(|(shard, busy)| Load {
             shard: ShardId(shard),

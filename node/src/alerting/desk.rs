@@ -1,7 +1,8 @@
-//! A tenant's desk: its rules, its Alertmanager configuration, its dashboards, and what its notifier knows and does.
+//! Tenant store: a tenant's rule groups, Alertmanager configuration and notification state, on the leader of
+//! its shard.
 //!
-//! Everything is stored before it has an effect: a rule before it is given to its evaluator, a notification before it is
-//! sent, and an answer before the client gets it.
+//! Every change is committed before it takes effect: a rule before it is assigned to its evaluator, a
+//! notification before it is sent, and a request before the client gets the response.
 
 mod dashboards;
 mod replica;
@@ -36,36 +37,36 @@ use super::stored::{
 };
 use super::{Alerting, REST};
 
-/// Largest text of a group of rules.
+/// Maximum size of a rule group.
 const GROUP_BYTES_MAX: usize = 256 << 10;
-/// Most groups of a tenant.
+/// Maximum number of rule groups per tenant.
 const GROUPS_MAX: usize = 10_000;
-/// Versions of a text that are kept besides the current one.
+/// Number of old versions that are kept of a document.
 const VERSIONS_KEPT_MAX: usize = 20;
-/// Longest name and comment, together, of somebody who takes care of alerts. Whoever has a link can write them.
+/// Maximum size of the name and comment of an acknowledgement. Anyone with a link can write them.
 const CARE_BYTES_MAX: usize = 1000;
-/// Shards that are given new rules at the same time.
+/// Number of shards to which rules are assigned concurrently.
 const ASSIGNED_AT_ONCE: usize = 16;
 
-/// See the module's description.
+/// The rules and the Alertmanager of one tenant.
 pub(super) struct Desk {
     ledger: Arc<Ledger>,
     tenant: TenantId,
     papers: Mutex<Papers>,
-    /// The notifier may have something to do.
+    /// Wakes the notification loop.
     is_notifying: Notify,
-    /// Some rules are new.
+    /// Wakes the loop that assigns rules.
     is_assigning: Notify,
 }
 
-/// What is on the desk, as it is stored.
+/// The in-memory copy of the tenant's stored entries.
 struct Papers {
-    /// By namespace and name, those that were deleted included.
+    /// The groups by namespace and name, including deleted ones.
     rules: BTreeMap<(String, String), Document>,
     configuration: Option<Document>,
     in_force: Arc<TenantConfig>,
     notifier: Notifier,
-    /// Groups that those who evaluate them may not know yet.
+    /// The groups whose current version their evaluators may not have yet.
     unassigned: BTreeSet<(String, String)>,
 }
 
@@ -77,7 +78,7 @@ impl Papers {
     }
 }
 
-/// Where a text lies, below the tenant's part of a key.
+/// The key of a rule group, relative to the tenant.
 fn rules_place(namespace: &str, group: &str) -> String {
     key(["rules", namespace, group])
 }
@@ -85,7 +86,7 @@ fn rules_place(namespace: &str, group: &str) -> String {
 const CONFIGURATION_PLACE: &str = "alertmanager";
 
 impl Desk {
-    /// The desk of a tenant, as it is stored.
+    /// Loads the tenant's entries from the shard.
     pub(super) fn open(ledger: Arc<Ledger>, tenant: TenantId) -> Result<Self, String> {
         let rows = ledger.rows(&key(["desk", tenant.as_str(), ""]))?;
         let (mut rules, mut configuration, mut records) = (BTreeMap::new(), None, Vec::new());
@@ -118,7 +119,7 @@ impl Desk {
         &self.ledger.alerting
     }
 
-    /// Whether nothing is stored here.
+    /// Whether the tenant has nothing stored here.
     pub(super) fn is_empty(&self) -> bool {
         self.papers.try_lock().is_ok_and(|papers| {
             papers.rules.is_empty()
@@ -127,12 +128,12 @@ impl Desk {
         })
     }
 
-    /// Notifies and hands out rules for ever.
+    /// Sends notifications and assigns rules to their evaluators.
     pub(super) async fn run(self: Arc<Self>) {
         tokio::join!(self.notify(), self.hand_out());
     }
 
-    /// Answers a question. An error means that the answer is not known yet.
+    /// Handles a request. After an error it is unknown whether the request took effect.
     pub(super) async fn answer(&self, request: Request) -> Result<Reply, String> {
         let mut papers = self.papers.lock().await;
         let now = self.alerting().time();
@@ -274,7 +275,7 @@ impl Desk {
         if let Some(reason) = self.ledger.is_full()? {
             return Ok(Reply::refused(400, reason));
         }
-        // A client may repeat a request whose answer was lost.
+        // A client may repeat a request whose response was lost.
         if old != Some(&text) {
             let (version, at) = (papers.next_version(), self.alerting().time());
             self.store_rules(&mut papers, place, Document { version, at, by, text: Some(text) }).await?;
@@ -299,12 +300,12 @@ impl Desk {
         Ok(())
     }
 
-    /// The older versions of a text, the oldest first.
+    /// The old versions of a document, oldest first.
     fn past(&self, place: &str) -> Result<Vec<(String, Vec<u8>)>, String> {
         self.ledger.rows(&format!("past/{}/{place}/", self.tenant))
     }
 
-    /// The rows that keep an old version, and remove the oldest of too many.
+    /// The entries that store an old version and remove the versions beyond the limit.
     fn versions(&self, place: &str, old: Option<&Document>) -> Result<Vec<Row>, String> {
         let Some(old) = old else { return Ok(Vec::new()) };
         let past = self.past(place)?;
@@ -407,7 +408,7 @@ impl Desk {
         Ok(into_reply(reply))
     }
 
-    /// Stores changes of the notifier, and then makes them.
+    /// Commits changes of the notifier, and then applies them.
     async fn change(
         &self,
         papers: &mut Papers,
@@ -432,10 +433,10 @@ impl Desk {
         Ok(())
     }
 
-    /// Sends what the notifier decides, when it is time. Ends when this node does not own the desk any more.
+    /// Sends notifications when they are due. Returns when this node no longer leads the shard.
     async fn notify(self: &Arc<Self>) {
         {
-            // The settings of this node may be others than those of the former owner.
+            // This node's settings may differ from those of the previous leader.
             let mut papers = self.papers.lock().await;
             let changes = papers.notifier.regroup(self.alerting().time());
             if self.change(&mut papers, changes, Vec::new()).await.is_err() {
@@ -523,7 +524,7 @@ impl Desk {
         steps::reach("notification: settled");
     }
 
-    /// Gives new rules to those who evaluate them, again and again until they have them.
+    /// Assigns changed groups to their evaluators, and retries until each has been accepted.
     async fn hand_out(&self) {
         loop {
             let mut shards: BTreeMap<ShardId, Vec<StoredGroup>> = BTreeMap::new();
@@ -570,7 +571,7 @@ impl Desk {
     }
 }
 
-/// Whom somebody takes care of, with the labels for the history.
+/// The alerts or the alert group that an acknowledgement covers, with their labels for the history.
 fn choose(state: &State, chosen: &Chosen) -> Result<Vec<(Subject, LabelSet)>, String> {
     let matchers = match chosen {
         Chosen::Selected(selector) => {
@@ -592,7 +593,7 @@ fn choose(state: &State, chosen: &Chosen) -> Result<Vec<(Subject, LabelSet)>, St
     Ok(subjects.collect())
 }
 
-/// The configuration of a document, or the one for tenants that have none.
+/// Parses the tenant's configuration, or returns the fallback if there is none.
 fn in_force(alerting: &Alerting, tenant: &TenantId, document: Option<&Document>) -> Arc<TenantConfig> {
     let Some(text) = document.and_then(|document| document.text.as_ref()) else {
         return Arc::clone(&alerting.fallback);
@@ -600,14 +601,14 @@ fn in_force(alerting: &Alerting, tenant: &TenantId, document: Option<&Document>)
     match TenantConfig::read(text, alerting.time()) {
         Ok(config) => Arc::new(config),
         Err(error) => {
-            // It was valid for the version that stored it.
+            // The version of Saturn that stored it accepted it.
             tracing::error!(%tenant, %error, "cannot read the stored Alertmanager configuration: using the default");
             Arc::clone(&alerting.fallback)
         }
     }
 }
 
-/// Who is told of an alert with these labels, and when.
+/// The receivers of an alert with these labels, and when they are notified.
 fn route(config: &Config, labels: BTreeMap<String, String>, now: TimestampMs) -> Reply {
     let (config, labels) = (Arc::new(config.clone()), labels.into_iter().collect());
     let tree = RouteTree::new(&config);
@@ -620,7 +621,7 @@ fn into_reply(reply: api::Reply) -> Reply {
     Reply { status: reply.status, body: reply.body.unwrap_or(Value::Null) }
 }
 
-/// What a change of a silence means for the history.
+/// The history event for a change of a silence.
 fn silenced(change: &Change, now: TimestampMs) -> Option<Event> {
     let Change::Put(Record::Silence(silence)) = change else { return None };
     let labels =
@@ -629,7 +630,7 @@ fn silenced(change: &Change, now: TimestampMs) -> Option<Event> {
     Some(Event { at: now, what: What::Silenced, labels: labels.collect(), by, detail })
 }
 
-/// What became of a notification, for the history.
+/// The history event for a notification attempt.
 fn delivered(delivery: &Delivery, verdict: &Verdict, now: TimestampMs) -> Event {
     let is_delivered = matches!(verdict.outcome, Outcome::Delivered { .. });
     let what = if is_delivered { What::Notified } else { What::NotificationFailed };
@@ -652,7 +653,7 @@ fn delivered(delivery: &Delivery, verdict: &Verdict, now: TimestampMs) -> Event 
     Event { at: now, what, labels, by: String::new(), detail }
 }
 
-/// The time since the first of the alerts fired that a notification tells of for the first time.
+/// The time since the latest of the newly notified alerts started firing.
 fn latency_ms(delivery: &Delivery, now: TimestampMs) -> Option<i64> {
     let is_news = |reason: Reason| matches!(reason, Reason::First | Reason::NewAlerts);
     let reports = delivery.reports.iter().filter(|report| is_news(report.reason));

@@ -1,4 +1,4 @@
-//! What becomes of rules that are gone: their alerts are over, and their series end.
+//! Cleanup after a rule group is changed or deleted: resolves its alerts and marks its series stale.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,13 +13,15 @@ use super::query::query;
 use crate::ingest::own;
 use crate::life::Serving;
 
-/// Ends what a former version of a group did, and `next` does not go on with. Nothing repeats this after a death of the node:
-/// then the alerts are over after an hour, and the series after the lookback of queries.
+/// Ends the alerts and series of an old group version that `next` does not continue.
+///
+/// This is not repeated after a node failure. The alerts then resolve after an hour, and the series end after
+/// the query lookback.
 pub(super) async fn end(old: Arc<Evaluator>, next: Option<GroupState>) {
     resolve(&old, next.as_ref()).await;
-    // The series of a group that goes on get their markers with its next slot.
+    // A group that continues writes its stale markers in its next evaluation.
     if next.is_none() {
-        // A group that was only renamed writes the same series by then.
+        // A group that was only renamed has written the same series by then.
         let interval_ms = old.schedule.interval_ms.unsigned_abs();
         tokio::time::sleep(Duration::from_millis(2 * interval_ms)).await;
         if let Err(error) = end_series(&old).await {
@@ -61,7 +63,7 @@ async fn end_series(old: &Evaluator) -> Result<(), String> {
     own::write(&alerting.ingest, &serving, old.tenant(), &markers).await
 }
 
-/// The series with these names that somebody has written since the group ended.
+/// The series with these metric names that were written since the group ended.
 async fn written_by_others(
     old: &Evaluator,
     serving: &Serving,

@@ -1,7 +1,4 @@
-//! Evaluates a group of rules, slot after slot. What a slot changes is stored before anybody is told.
-//!
-//! After an outage, `catch_up.rs` answers many slots at once. `restore.rs` goes on with the alerts of a Prometheus. `trouble.rs`
-//! tells people of rules that cannot say how things are.
+//! Evaluates a rule group at each of its scheduled times. State changes are committed before alerts are sent.
 
 mod catch_up;
 mod restore;
@@ -33,40 +30,42 @@ use crate::life::Serving;
 use catch_up::Ahead;
 use trouble::Troubles;
 
-/// A slot without changes is stored only so often. A new owner evaluates those after it again, with the same results.
+/// An evaluation without state changes is committed only this often. A new leader repeats the later ones,
+/// with the same results.
 const SLOT_STORED_EVERY_MS: i64 = 60_000;
-/// Time after which the built-in Alertmanager is told again that an alert fires. It believes that for four times as long, so
-/// that an outage of this shard resolves nothing.
+/// How often a firing alert is resent to the built-in Alertmanager. The alert stays valid for four times as
+/// long, so that an outage of this shard does not resolve it.
 const RETOLD_EVERY_MS: i64 = 900_000;
-/// The same for other Alertmanagers, as in Prometheus.
+/// How often a firing alert is resent to external Alertmanagers, as in Prometheus.
 const RESENT_EVERY_MS: i64 = 60_000;
 
-/// See the module's description.
+/// The evaluation loop and state of one rule group.
 pub(super) struct Evaluator {
     pub(super) ledger: Arc<Ledger>,
     pub(super) stored: StoredGroup,
     pub(super) group: Group,
     pub(super) schedule: Schedule,
-    /// The queries that do not read what the group writes.
+    /// The queries that do not read the group's own output.
     reads_others: BTreeSet<String>,
-    /// Held while a slot is evaluated.
+    /// Held during an evaluation.
     pub(super) working: tokio::sync::Mutex<()>,
     progress: Mutex<Progress>,
 }
 
-/// How far a group is.
+/// The state of a group after its last evaluation.
 struct Progress {
     state: Arc<GroupState>,
     timings: Vec<Timing>,
-    /// The last slot that is stored.
+    /// Time of the last committed evaluation.
     stored: Option<TimestampMs>,
     troubles: Troubles,
 }
 
-/// A slot whose answers are incomplete is evaluated again for so long: when a node dies, others take its place within seconds.
+/// An evaluation with incomplete query results is retried for this long: other nodes take over within seconds
+/// after a failure.
 const COMPLETE_WITHIN_MS: i64 = 5_000;
 
-/// Rules wait at least so long for samples, so what came since then is later than they look.
+/// Rules wait at least this long for samples, so more recent writes are later than the evaluation time.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
 impl Evaluator {
@@ -92,7 +91,7 @@ impl Evaluator {
         &self.stored.name.tenant
     }
 
-    /// How long the next slot is due, in milliseconds.
+    /// How long the next evaluation is overdue, in milliseconds.
     pub(super) fn lag_ms(&self, now: TimestampMs) -> i64 {
         let last = self.progress.lock().state.last_slot;
         last.map_or(0, |last| (now.0 - self.schedule.next_after(last).0).max(0))
@@ -108,21 +107,22 @@ impl Evaluator {
         }
     }
 
-    /// The time after which a group without a stored slot is due. Its first owner may have died before the first evaluation, so this is
-    /// when the group was saved. An older group without state was restored from an archive, and starts now.
+    /// The time after which a group without a committed evaluation is due. Its first leader may have failed
+    /// before the first evaluation, so this is when the group was saved. An older group without state was
+    /// restored from an archive, and starts now.
     fn first_due(&self) -> TimestampMs {
         let (saved, now) = (self.stored.document.at, self.ledger.alerting.time());
         if (0..CATCH_UP_MS_MAX).contains(&(now.0 - saved.0)) { saved } else { now }
     }
 
-    /// Evaluates for ever: each slot in its order, also those that were missed.
+    /// Runs all evaluations in order, including missed ones. Never returns.
     pub(super) async fn run(self: Arc<Self>) {
         let alerting = &self.ledger.alerting;
         let mut last = self.state().last_slot.unwrap_or_else(|| self.schedule.at_or_before(self.first_due()));
-        // The owner before this one may have ended after it stored a slot and before it told anybody.
+        // The previous leader may have failed after it committed an evaluation and before it sent the alerts.
         let mut is_told = false;
         loop {
-            // A group that looks at older samples need not wait for the new ones.
+            // A group with a query offset need not wait for the newest samples.
             let wait_ms = alerting.wait_ms(self.tenant()) - self.group.query_offset_ms.unwrap_or(0);
             let wait_ms = wait_ms.max(0);
             let missed = self.schedule.missed(last, TimestampMs(alerting.time().0 - wait_ms));
@@ -147,7 +147,7 @@ impl Evaluator {
                         tokio::time::sleep(REST).await;
                         break;
                     }
-                    // One rule must not end the node again and again.
+                    // One rule must not crash the node repeatedly.
                     Err(_) => {
                         let (tenant, group) = (self.tenant(), &self.group.name);
                         tracing::error!(%tenant, group, %slot, "a defect of Saturn: the rules are not evaluated at this time");
@@ -171,13 +171,13 @@ impl Evaluator {
         }
     }
 
-    /// Evaluates one of the slots that are due, and stores what it changed.
+    /// Runs one of the due evaluations, and commits its state changes.
     async fn evaluate(&self, slots: &[TimestampMs], place: usize, ahead: &mut Ahead) -> Result<(), String> {
         let slot = slots[place];
         let alerting = &self.ledger.alerting;
         let _turn = alerting.evaluations.acquire().await.map_err(|error| error.to_string())?;
         let began = Instant::now();
-        // Two owners would write two values for one time.
+        // Two leaders would write two values for one timestamp.
         self.ledger.confirm().await.map_err(|refusal| refusal.to_string())?;
         let serving = alerting.now.serving().map_err(|error| error.to_string())?;
         if place.is_multiple_of(catch_up::SLOTS_MAX) {
@@ -241,7 +241,7 @@ impl Evaluator {
         Ok(())
     }
 
-    /// Writes what some rules gave, all at once.
+    /// Writes the output of several rules in one request.
     async fn write(
         &self,
         serving: &Serving,
@@ -255,7 +255,7 @@ impl Evaluator {
         if write(&all).await.is_ok() {
             return;
         }
-        // Again, to know whose samples were refused.
+        // Retry rule by rule, to find out whose samples were rejected.
         for (rule, samples) in samples {
             if let Err(reason) = write(&samples).await {
                 evaluation.not_written(rule, reason);
@@ -263,7 +263,7 @@ impl Evaluator {
         }
     }
 
-    /// Stores changes with what they mean for people. Returns the last slot that is stored.
+    /// Commits state changes and their history events. Returns the time of the last committed evaluation.
     async fn store(&self, slot: TimestampMs, changes: &Changes) -> Result<Option<TimestampMs>, String> {
         let stored = self.progress.lock().stored;
         let is_due = stored.is_none_or(|stored| slot.0 - stored.0 >= SLOT_STORED_EVERY_MS);
@@ -288,7 +288,7 @@ impl Evaluator {
         Ok(Some(slot))
     }
 
-    /// Tells the notifier, or other Alertmanagers, what they have to know after a slot.
+    /// Sends the alerts that are due after an evaluation.
     async fn tell(&self, slot: TimestampMs) -> Result<(), String> {
         let (state, mut troubles) = {
             let progress = self.progress.lock();
@@ -324,7 +324,7 @@ fn is_incomplete(state: &GroupState) -> bool {
     state.rules.iter().any(|rule| matches!(rule.health, Health::Incomplete { .. }))
 }
 
-/// What a change of an alert means for its history.
+/// The history event for a change of an alert.
 fn event(change: &AlertChange, slot: TimestampMs) -> Option<Event> {
     let what = match (change.before, change.after.as_ref().map(|alert| alert.state)) {
         (Some(AlertState::Firing { .. }), Some(AlertState::Firing { .. }))

@@ -1,4 +1,5 @@
-//! Links in notifications: whoever has one can say that they take care of the alerts, without any other credential.
+//! Acknowledgement links in notifications. A signed link lets its holder acknowledge the alerts without other
+//! credentials.
 
 use std::time::Duration;
 
@@ -10,22 +11,23 @@ use super::Alerting;
 use crate::access::sealed::{seal, unseal};
 use crate::api::error::ApiError;
 
-/// Where links lead to.
+/// The path of the acknowledgement page.
 pub(super) const PAGE: &str = "/-/acknowledge";
-/// How long a link is good. An alert that is repeated comes with a new one.
+/// How long a link is valid. A repeated notification carries a new link.
 const LIVES: Duration = Duration::from_secs(7 * 86_400);
 const PURPOSE: &str = "acknowledge";
 
-/// What a link is about.
+/// The alert group that a link acknowledges.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Invitation {
     pub(super) tenant: TenantId,
-    /// The id of a group of alerts.
+    /// The id of the alert group.
     pub(super) group: String,
 }
 
 impl Alerting {
-    /// The link for a notification; empty if there is nothing to take care of, or if several groups share the message.
+    /// The link for a notification. Empty if all its alerts are resolved, or if several groups share the
+    /// message.
     pub(super) fn link(&self, tenant: &TenantId, delivery: &Delivery) -> String {
         let [Report { group, alerts, .. }] = &delivery.reports[..] else { return String::new() };
         let Ok(cluster) = self.now.cluster() else { return String::new() };
@@ -37,7 +39,7 @@ impl Alerting {
         format!("{}{PAGE}?link={sealed}", self.settings.external_url)
     }
 
-    /// What a link is about, if it is good.
+    /// Verifies a link and returns its target.
     pub(super) fn invitation(&self, link: &str) -> Result<Invitation, ApiError> {
         let invitation = unseal(PURPOSE, link, &self.now.cluster()?.cookie_keys());
         invitation.ok_or_else(|| {

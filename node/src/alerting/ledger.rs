@@ -1,4 +1,4 @@
-//! What is stored in a shard that this node owns.
+//! Key-value store of a shard that this node leads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,18 +8,19 @@ use saturn_cluster::{Cluster, Lead, Refusal, Row};
 
 use super::Alerting;
 
-/// Bytes of rows that are written at once. More is written in parts.
+/// Maximum size of one Raft entry. Larger commits are split.
 const WRITTEN_BYTES_MAX: usize = 1 << 20;
 
-/// Above this size of all rows, users cannot store more texts. Messages between nodes have 64 MiB at most; the rest is for alerts.
+/// Size of all entries above which users cannot store more documents. Messages between nodes are limited to
+/// 64 MiB, and the rest is reserved for alerts.
 const TEXTS_BYTES_MAX: usize = 24 << 20;
 
-/// The rows of a shard, for as long as this node leads its Raft group.
+/// The entries of a shard, for one term of this node's leadership of its Raft group.
 pub(super) struct Ledger {
     pub(super) alerting: Arc<Alerting>,
     cluster: Cluster,
     pub(super) lead: Lead,
-    /// Set when a write failed: then this node does not know what is stored, or leads no more.
+    /// Set when a write fails. This node then does not know what is stored, or is no longer the leader.
     is_over: AtomicBool,
     /// For how long rules were evaluated, in microseconds.
     worked: AtomicU64,
@@ -40,18 +41,19 @@ impl Ledger {
         self.worked.swap(0, Ordering::Relaxed) as f64 / 1e6
     }
 
-    /// Whether the shard must be taken over anew.
+    /// Whether the shard must be loaded again.
     pub(super) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Acquire)
     }
 
-    /// The rows whose keys begin with a text.
+    /// The entries whose keys start with a prefix.
     pub(super) fn rows(&self, prefix: &str) -> Result<Vec<(String, Vec<u8>)>, String> {
         let rows = self.cluster.rows(self.lead.shard, prefix).map_err(|refusal| refusal.to_string())?;
         Ok(rows.into_iter().map(|(key, value)| (String::from_utf8_lossy(&key).into_owned(), value)).collect())
     }
 
-    /// Why no more texts of users can be stored, if that is so. Whoever joins the Raft group gets all rows in one message.
+    /// The error message if no more documents can be stored. The limit exists because a new member of the
+    /// Raft group receives all entries in one message.
     pub(super) fn is_full(&self) -> Result<Option<String>, String> {
         let bytes: usize = self.rows("")?.iter().map(|(key, value)| key.len() + value.len()).sum();
         Ok((bytes > TEXTS_BYTES_MAX).then(|| {
@@ -63,12 +65,13 @@ impl Ledger {
         }))
     }
 
-    /// Returns if this node still owns the shard.
+    /// Succeeds if this node still leads the shard.
     pub(super) async fn confirm(&self) -> Result<(), Refusal> {
         self.cluster.confirm(self.lead).await
     }
 
-    /// Writes rows. If that fails, nobody knows whether they are written: this owner ends, and the next one reads them.
+    /// Writes entries. After an error it is unknown whether they were written, so the store becomes stale and
+    /// is loaded again.
     pub(super) async fn commit(&self, rows: Vec<Row>) -> Result<(), String> {
         let mut part = Vec::new();
         let mut bytes = 0;

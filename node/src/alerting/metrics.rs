@@ -1,4 +1,4 @@
-//! What operators see of rules and notifications. Names that begin with `prometheus_` are those of Prometheus.
+//! Metrics of rule evaluation and notifications. Names that start with `prometheus_` are those of Prometheus.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -24,7 +24,7 @@ struct DeliveryLabels {
     outcome: &'static str,
 }
 
-/// See the module's description.
+/// The counters, gauges and histograms of the alerting service.
 pub(super) struct AlertingMetrics {
     evaluations: Family<TenantLabel, Counter>,
     failures: Family<TenantLabel, Counter>,
@@ -88,7 +88,7 @@ impl AlertingMetrics {
         metrics
     }
 
-    /// A group of so many rules was evaluated, of which so many failed or had no complete answer.
+    /// Records an evaluation of a group.
     pub(super) fn evaluated(&self, tenant: &TenantId, rules: (usize, usize, usize), seconds: f64) {
         let (all, failed, incomplete) = rules;
         for (family, count) in [
@@ -102,7 +102,7 @@ impl AlertingMetrics {
         self.groups.observe(seconds);
     }
 
-    /// How far tenants' rules are behind on this node.
+    /// Sets how far each tenant's rules lag behind on this node.
     pub(super) fn are_behind(&self, lags_ms: &BTreeMap<TenantId, i64>) {
         self.lag_seconds.clear();
         for (tenant, lag_ms) in lags_ms {

@@ -1,4 +1,4 @@
-//! Sends notifications: HTTP requests and mails.
+//! Sends notifications over HTTP and SMTP, and forwards alerts to external Alertmanagers.
 
 use std::time::Duration;
 
@@ -21,32 +21,32 @@ use saturn_ruler::rules::{ALERTS_PER_REQUEST_MAX, PostedAlert};
 
 use crate::access::networks::Networks;
 
-/// How long a receiver may take if its configuration does not say it.
+/// Timeout of a receiver that does not configure one.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Timeout of a whole SMTP conversation.
 const MAIL_TIMEOUT: Duration = Duration::from_secs(15);
-/// So much of an answer is read.
+/// Maximum size of a response that is read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
-/// The port of mail servers that begin with TLS.
+/// The SMTP port with implicit TLS.
 const SMTPS_PORT: u16 = 465;
 
-/// See the module's description.
+/// The HTTP and SMTP clients that deliver notifications.
 pub(super) struct Outbox {
     networks: Networks,
-    /// For receivers without settings of their own.
+    /// Client for receivers without TLS or proxy settings.
     client: Client,
-    /// For the operator's Alertmanagers, which may be anywhere.
+    /// Client for the operator's Alertmanagers, which may be in private networks.
     own: Client,
 }
 
-/// Why something was not sent, and whether it may be later.
+/// A failed delivery attempt.
 struct Unsent {
     error: String,
     may_come: bool,
 }
 
 impl Unsent {
-    /// Another attempt would fail the same way.
+    /// An error that a retry would repeat.
     fn never(error: impl ToString) -> Self {
         Self { error: error.to_string(), may_come: false }
     }
@@ -70,7 +70,7 @@ impl Outbox {
         Ok(Self { networks, client, own })
     }
 
-    /// Sends a notification, and says what came of it.
+    /// Sends a notification and returns the outcome.
     pub(super) async fn send(
         &self,
         integration: &Integration,
@@ -105,7 +105,7 @@ impl Outbox {
         }
     }
 
-    /// Makes a request. Errors show no address: many hold a key.
+    /// Sends an HTTP request. Errors omit the URL, because many URLs contain a key.
     async fn post(
         &self,
         http: &HttpClient,
@@ -142,7 +142,7 @@ impl Outbox {
         builder.build().map_err(|error| Unsent::never(error.without_url()))
     }
 
-    /// Gets a token for a request.
+    /// Fetches an OAuth 2.0 access token.
     async fn token(&self, client: &Client, oauth2: &OAuth2) -> Result<String, Unsent> {
         self.networks.check(&oauth2.token_url).map_err(Unsent::never)?;
         let scopes = oauth2.scopes.join(" ");
@@ -189,7 +189,7 @@ impl Outbox {
         sent.map(drop).map_err(|error| Unsent { may_come: !error.is_permanent(), error: chain(&error) })
     }
 
-    /// Tells other Alertmanagers of alerts. One of them is enough.
+    /// Sends alerts to external Alertmanagers. Succeeds if at least one accepts them.
     pub(super) async fn forward(
         &self,
         alertmanagers: &[String],
@@ -217,7 +217,7 @@ impl Outbox {
 }
 
 fn builder(networks: &Networks) -> ClientBuilder {
-    // The address of a redirect would not be checked.
+    // The target of a redirect would bypass the address check.
     Client::builder()
         .user_agent(concat!("Saturn/", env!("CARGO_PKG_VERSION")))
         .redirect(redirect::Policy::none())
@@ -260,7 +260,7 @@ fn mail_tls(email: &Email, host: &str, port: u16) -> Result<MailTls, String> {
     })
 }
 
-/// The beginning of an answer.
+/// The first [`RESPONSE_BYTES_MAX`] bytes of a response.
 async fn beginning(mut answer: reqwest::Response) -> String {
     let mut body = Vec::new();
     while let Ok(Some(chunk)) = answer.chunk().await {
@@ -277,7 +277,7 @@ fn unsent(error: reqwest::Error) -> Unsent {
     Unsent::later(chain(&error.without_url()))
 }
 
-/// An error with its causes.
+/// Formats an error with its causes.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

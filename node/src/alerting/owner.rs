@@ -1,4 +1,4 @@
-//! The shards whose Raft groups this node leads: it does what is stored there, until it does not lead any more.
+//! Runs the rule groups and tenant stores of the shards whose Raft groups this node leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,25 +18,25 @@ use super::ledger::Ledger;
 use super::questions::GroupReport;
 use super::stored::{GroupName, StoredGroup, parts, put, read, remove, state_key};
 
-/// Time between two looks at which groups this node leads.
+/// How often the node checks which shards it leads.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Shards that are taken over at the same time.
+/// Maximum number of shards that are loaded concurrently.
 const TAKEN_OVER_MAX: usize = 32;
-/// How long events are kept.
+/// Retention of history events.
 const EVENTS_KEPT_MS: i64 = 90 * 86_400_000;
-/// Events that are kept in one shard, divided evenly among its tenants.
+/// Maximum number of history events in a shard, divided evenly among its tenants.
 const EVENTS_KEPT_MAX: usize = 50_000;
-/// Time between two looks at how far rules are behind.
+/// How often the lag of rules is measured.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
-/// Time between two looks at which events are too old.
+/// How often expired events are removed.
 const CLEAN_EVERY: Duration = Duration::from_secs(600);
 
-/// The shards that this node owns.
+/// The shards that this node leads and has loaded.
 #[derive(Default)]
 pub(super) struct Owned(Mutex<BTreeMap<ShardId, Arc<Owner>>>);
 
 impl Owned {
-    /// Who works with a shard; `None` while this node takes it over.
+    /// Returns the leader state of a shard, or `None` while it is being loaded.
     pub(super) fn of(&self, shard: ShardId) -> Option<Arc<Owner>> {
         self.0.lock().get(&shard).cloned()
     }
@@ -45,7 +45,7 @@ impl Owned {
         self.0.lock().keys().copied().collect()
     }
 
-    /// Stops to own a shard.
+    /// Stops the work for a shard.
     pub(super) fn leave(&self, shard: ShardId) {
         self.0.lock().remove(&shard);
     }
@@ -54,14 +54,14 @@ impl Owned {
         self.0.lock().values().cloned().collect()
     }
 
-    /// Whose rules this node evaluates.
+    /// The tenants whose rules this node evaluates.
     pub(super) fn tenants_with_rules(&self) -> Vec<TenantId> {
         let tenants: BTreeSet<TenantId> =
             self.all().iter().flat_map(|owner| owner.tenants_with_rules()).collect();
         tenants.into_iter().collect()
     }
 
-    /// How far the rules of tenants are behind, each by its latest group.
+    /// The largest evaluation lag of each tenant.
     fn lags_ms(&self, now: TimestampMs) -> BTreeMap<TenantId, i64> {
         let mut lags = BTreeMap::new();
         for evaluator in self.all().into_iter().flat_map(|owner| owner.evaluators()) {
@@ -71,7 +71,7 @@ impl Owned {
         lags
     }
 
-    /// The states of a tenant's groups that this node evaluates.
+    /// The states of the tenant's groups that this node evaluates.
     pub(super) fn reports(&self, tenant: &TenantId) -> Vec<GroupReport> {
         let evaluators = self.all().into_iter().flat_map(|owner| owner.evaluators());
         let evaluators = evaluators.filter(|evaluator| evaluator.stored.name.tenant == *tenant);
@@ -79,25 +79,25 @@ impl Owned {
     }
 }
 
-/// A group that is evaluated, or one that was deleted.
+/// A group that is assigned to this shard, or its deletion.
 struct Assigned {
     version: u64,
-    /// Ends with this.
+    /// The evaluator and its task, which stops when dropped. `None` for a deleted group.
     work: Option<(Arc<Evaluator>, Task)>,
 }
 
-/// What works with one shard.
+/// The evaluators and tenant stores of one shard.
 pub(super) struct Owner {
     ledger: Arc<Ledger>,
-    /// Each with its tasks.
+    /// The tenant stores, each with its background task.
     desks: Mutex<BTreeMap<TenantId, (Arc<Desk>, Task)>>,
     groups: Mutex<BTreeMap<GroupName, Assigned>>,
-    /// Held while groups get new texts.
+    /// Held while groups are replaced.
     assigning: tokio::sync::Mutex<()>,
 }
 
 impl Alerting {
-    /// Takes over the shards whose Raft groups this node leads, and gives up the others, for ever.
+    /// Loads the shards whose Raft groups this node leads, and unloads the others. Never returns.
     pub(super) async fn look_after_shards(self: Arc<Self>) {
         let taking_over = Arc::new(Mutex::new(BTreeSet::new()));
         let (mut cleaned, mut measured) = (Instant::now(), Instant::now());
@@ -152,7 +152,7 @@ impl Alerting {
 }
 
 impl Owner {
-    /// Reads what is stored, and begins to work with it.
+    /// Loads the shard's entries, and starts its evaluators and tenant stores.
     async fn take_over(alerting: Arc<Alerting>, cluster: Cluster, lead: Lead) -> Result<Arc<Self>, String> {
         cluster.confirm(lead).await.map_err(|refusal| refusal.to_string())?;
         let owner = Arc::new(Self {
@@ -170,23 +170,23 @@ impl Owner {
         for (key, value) in owner.ledger.rows("group/")? {
             match state_key(&key) {
                 Some(row) => state.push((row.to_owned(), value)),
-                // A group's text comes after its state.
+                // The definition of a group sorts after its state.
                 None => owner.begin(read(&key, &value)?, &std::mem::take(&mut state)),
             }
         }
         Ok(owner)
     }
 
-    /// Stops all work. What is under way ends without an effect.
+    /// Stops all work. Evaluations in progress have no effect.
     fn end(&self) {
         self.desks.lock().clear();
         self.groups.lock().clear();
     }
 
-    /// The same, but the slots at hand are done first.
+    /// Stops all work after the evaluations in progress have finished.
     pub(super) async fn end_between_slots(&self) {
         let _no_new_groups = self.assigning.lock().await;
-        // All at once: each may wait for its turn behind the rules of a whole node.
+        // Wait concurrently: each evaluation may be queued behind all rules of the node.
         let ends = self.evaluators().into_iter().map(async |evaluator| {
             let _between_slots = evaluator.working.lock().await;
             if let Some(assigned) = self.groups.lock().get_mut(&evaluator.stored.name) {
@@ -206,12 +206,12 @@ impl Owner {
         self.desks.lock().is_empty()
     }
 
-    /// The seconds for which rules were evaluated since the last call.
+    /// The seconds spent evaluating rules since the last call.
     pub(super) fn take_worked(&self) -> f64 {
         self.ledger.take_worked()
     }
 
-    /// The desk of a tenant whose desk is in this shard.
+    /// The store of a tenant that belongs to this shard, loaded on first use.
     pub(super) fn desk(self: &Arc<Self>, tenant: &TenantId) -> Result<Arc<Desk>, String> {
         let mut desks = self.desks.lock();
         if let Some((desk, _)) = desks.get(tenant) {
@@ -223,9 +223,9 @@ impl Owner {
         Ok(desk)
     }
 
-    /// Leaves the desks on which nothing lies and that nobody uses: anybody can ask for any tenant.
+    /// Unloads tenant stores that are empty and unused: any client can send a request for any tenant name.
     fn leave_empty_desks(&self) {
-        // One reference is here, and one is its task's.
+        // The map holds one reference, and the store's task holds another.
         let is_used = |desk: &Arc<Desk>| Arc::strong_count(desk) > 2 || !desk.is_empty();
         self.desks.lock().retain(|_, (desk, _)| is_used(desk));
     }
@@ -241,7 +241,7 @@ impl Owner {
         groups.iter().filter(|(_, group)| group.work.is_some()).map(|(name, _)| name.tenant.clone()).collect()
     }
 
-    /// Begins to evaluate a group whose state these rows hold.
+    /// Starts to evaluate a group from its stored state.
     fn begin(self: &Arc<Self>, stored: StoredGroup, state: &[(String, Vec<u8>)]) {
         let (name, version) = (stored.name.clone(), stored.document.version);
         let Some(text) = &stored.document.text else {
@@ -256,7 +256,7 @@ impl Owner {
         let (group, state) = match read {
             Ok(read) => read,
             Err(error) => {
-                // It was valid for the version that stored it. The other groups must not suffer.
+                // The version of Saturn that stored it accepted it. The other groups must keep running.
                 tracing::error!(tenant = %name.tenant, group = name.group, error, "cannot read a stored group of rules");
                 self.groups.lock().insert(name, Assigned { version, work: None });
                 return;
@@ -267,7 +267,7 @@ impl Owner {
         self.groups.lock().insert(name, Assigned { version, work: Some((evaluator, task)) });
     }
 
-    /// Takes new texts of groups, unless it knows newer ones. The new rules go on with the state of the old.
+    /// Accepts new versions of groups and ignores outdated ones. New rules inherit the state of the old ones.
     pub(super) async fn assign(self: &Arc<Self>, groups: Vec<StoredGroup>) -> Result<(), String> {
         let _one_at_a_time = self.assigning.lock().await;
         for stored in groups {
@@ -286,7 +286,7 @@ impl Owner {
         let old = self.groups.lock().get_mut(&stored.name).and_then(|assigned| assigned.work.take());
         let old = match old {
             Some((evaluator, task)) => {
-                // The slot at hand is done first.
+                // Let the current evaluation finish first.
                 let _between_slots = evaluator.working.lock().await;
                 drop(task);
                 Some(Arc::clone(&evaluator))
@@ -318,7 +318,7 @@ impl Owner {
         Ok(())
     }
 
-    /// Removes events that are too old, and the oldest of too many. Forgets what was deleted long ago.
+    /// Removes events that have expired or exceed the limit, and old deletion records.
     async fn forget_old_events(&self) {
         let oldest = self.ledger.alerting.time().0 - EVENTS_KEPT_MS;
         let (Ok(events), Ok(groups), Ok(desks)) =

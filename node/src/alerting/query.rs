@@ -1,4 +1,4 @@
-//! The queries of rules.
+//! Runs the queries of rules.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(super) async fn query(
     query_at(serving, tenant, text, QueryTime::Instant(time), (lookback_ms, Duration::ZERO)).await
 }
 
-/// Runs a query of a rule at one time or at several. It may lack what came within `age_max`.
+/// Runs an instant or range query of a rule. The result may lack samples written within `age_max`.
 pub(super) async fn query_at(
     serving: &Serving,
     tenant: &TenantId,
@@ -35,7 +35,7 @@ pub(super) async fn query_at(
         return Answer::Failed(format!("tenant {} is suspended", tenant.id));
     }
     let request = QueryRequest {
-        // People wait for alerts longer than for a graph, but must not miss them.
+        // Rules go ahead of dashboards in the query queue, because a missed alert is worse than a slow graph.
         asker: Asker { is_critical: true, by: "rules".into(), ..asker(&tenant) },
         text: text.to_owned(),
         time,
@@ -52,7 +52,7 @@ pub(super) async fn query_at(
         Err(
             error @ (QueryError::Invalid { .. } | QueryError::InvalidRange(_) | QueryError::Execution(_)),
         ) => Answer::Failed(error.to_string()),
-        // This says nothing about the data.
+        // These errors say nothing about the data.
         Err(error) => Answer::Incomplete(error.to_string()),
     }
 }

@@ -23,17 +23,17 @@ use saturn_model::{Fingerprint, ShardId, TenantId, TimestampMs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// What cannot stand in a part of a key.
+/// The characters that are escaped in a key segment.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'/').add(b'%');
-/// How long it is remembered that something was deleted, so that a late message does not bring it back.
+/// How long a deletion is remembered, so that a late message cannot undo it.
 const DELETED_FOR_MS: i64 = 30 * 86_400_000;
 
-/// How hard a text is compressed: it is written rarely.
+/// The zstd level of large documents, which are rarely written.
 const PACKED_LEVEL: i32 = 9;
-/// Above the largest request.
+/// Larger than the largest request.
 const UNPACKED_BYTES_MAX: usize = 8 << 20;
 
-/// The name of a group of rules.
+/// The full name of a rule group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct GroupName {
     pub(super) tenant: TenantId,
@@ -41,41 +41,41 @@ pub(super) struct GroupName {
     pub(super) group: String,
 }
 
-/// A text that users change, as of one version.
+/// One version of a document that users edit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Document {
     pub(super) version: u64,
     pub(super) at: TimestampMs,
     pub(super) by: String,
-    /// `None`: it was deleted.
+    /// `None` if this version is a deletion.
     pub(super) text: Option<String>,
 }
 
-/// A group of rules with its text.
+/// A rule group with its YAML.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct StoredGroup {
     pub(super) name: GroupName,
     pub(super) document: Document,
 }
 
-/// A dashboard as it is stored.
+/// A stored dashboard.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Dashboard {
     pub(super) uid: String,
     pub(super) title: String,
     pub(super) tags: Vec<String>,
-    /// Its text is packed.
+    /// The text is compressed.
     pub(super) document: Document,
 }
 
-/// Something that happened to an alert or a notification.
+/// An entry of the alert history, or an annotation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Event {
     pub(super) at: TimestampMs,
     pub(super) what: What,
-    /// Of the alert, or those that the alerts of a notification have in common.
+    /// The labels of the alert, or the common labels of a notification's alerts.
     pub(super) labels: BTreeMap<String, String>,
-    /// Who did it, if it was a person.
+    /// The user who caused the event, if any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) by: String,
     /// A value, a receiver, a comment or a reason.
@@ -83,34 +83,34 @@ pub(super) struct Event {
     pub(super) detail: String,
 }
 
-/// Kinds of events.
+/// The kind of a history event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum What {
-    /// The condition holds, but not yet for as long as the rule wants.
+    /// The condition holds, but not yet for the rule's `for` duration.
     Pending,
     /// The condition ended before the alert fired.
     Cleared,
     /// The alert fires.
     Firing,
-    /// It is over.
+    /// The alert resolved.
     Resolved,
-    /// Somebody was told.
+    /// A notification was delivered.
     Notified,
-    /// Somebody could not be told; it may be tried again.
+    /// A notification failed. It may be retried.
     NotificationFailed,
-    /// Somebody silenced alerts.
+    /// A user created a silence.
     Silenced,
-    /// A silence was ended.
+    /// A user expired a silence.
     SilenceEnded,
-    /// Somebody takes care.
+    /// A user acknowledged the alert.
     Acknowledged,
-    /// Something else happened that explains graphs, such as a deployment.
+    /// An annotation that explains graphs, such as a deployment.
     Marked,
 }
 
 impl Document {
-    /// Whether it only says that something was deleted long ago.
+    /// Whether this is a deletion that no longer needs to be remembered.
     pub(super) fn is_forgotten(&self, now: TimestampMs) -> bool {
         self.text.is_none() && now.0 - self.at.0 > DELETED_FOR_MS
     }
@@ -119,70 +119,70 @@ impl Document {
 impl GroupName {
     /// The shard in which the group is evaluated.
     pub(super) fn shard(&self, shards: u16) -> ShardId {
-        // Neither is a valid series, so nothing else has this fingerprint.
+        // These strings are not valid series, so no series has this fingerprint.
         Fingerprint::of(&self.tenant, &format!("{}\0{}", self.namespace, self.group)).shard(shards)
     }
 
-    /// What all keys of the group begin with.
+    /// The prefix of all keys of the group.
     pub(super) fn prefix(&self) -> String {
         key(["group", self.tenant.as_str(), &self.namespace, &self.group, ""])
     }
 }
 
-/// The shard of a tenant's desk.
+/// The shard that holds a tenant's store.
 pub(super) fn desk_shard(tenant: &TenantId, shards: u16) -> ShardId {
     Fingerprint::of(tenant, "").shard(shards)
 }
 
-/// A key of these parts.
+/// Joins segments into a key.
 pub(super) fn key<const N: usize>(parts: [&str; N]) -> String {
     parts.map(|part| utf8_percent_encode(part, ESCAPED).to_string()).join("/")
 }
 
-/// The parts of a key.
+/// Splits a key into its segments.
 pub(super) fn parts(key: &str) -> Vec<String> {
     key.split('/').map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned()).collect()
 }
 
-/// The key of a row of a group's state, below the group; `None` if the row is the group's text.
+/// The key of a state entry relative to its group. `None` for the group's definition.
 pub(super) fn state_key(key: &str) -> Option<&str> {
-    // group, tenant, namespace, name, kind, and the rest.
+    // The segments are `group`, tenant, namespace, name, kind and the rest.
     let mut parts = key.splitn(6, '/').skip(4);
     (parts.next() == Some("state")).then(|| parts.next().unwrap_or_default())
 }
 
-/// A row that is written.
+/// An entry that stores a value as JSON.
 pub(super) fn put(key: String, value: &impl Serialize) -> Row {
     let value = serde_json::to_vec(value).expect("plain data can be written");
     Row { key: key.into(), value: Some(value) }
 }
 
-/// A row that is removed.
+/// An entry that removes a key.
 pub(super) fn remove(key: impl Into<Vec<u8>>) -> Row {
     Row { key: key.into(), value: None }
 }
 
-/// Reads the value of a row.
+/// Parses the value of an entry.
 pub(super) fn read<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, String> {
     serde_json::from_slice(value).map_err(|error| format!("cannot read the stored row {key}: {error}"))
 }
 
-/// A large text in a form that is short and still text.
+/// Compresses a large document, and encodes it as Base64.
 pub(super) fn pack(text: &str) -> Result<String, String> {
     let packed = zstd::bulk::compress(text.as_bytes(), PACKED_LEVEL).map_err(|error| error.to_string())?;
     Ok(BASE64_STANDARD.encode(packed))
 }
 
-/// The text that was packed.
+/// Reverses [`compress`].
 pub(super) fn unpack(packed: &str) -> Result<String, String> {
     let packed = BASE64_STANDARD.decode(packed).map_err(|error| error.to_string())?;
     let text = zstd::bulk::decompress(&packed, UNPACKED_BYTES_MAX).map_err(|error| error.to_string())?;
     String::from_utf8(text).map_err(|error| error.to_string())
 }
 
-/// A row for an event.
+/// The entry that stores an event.
 pub(super) fn event_row(tenant: &TenantId, event: &Event) -> Row {
-    // Several can happen at one time. Without randomness, one of them is lost.
+    // The random suffix keeps events with the same timestamp apart.
     let number = getrandom::u32().unwrap_or_default();
     put(key(["event", tenant.as_str(), &format!("{:015}", event.at.0), &format!("{number:08x}")]), event)
 }

@@ -1,4 +1,4 @@
-//! Prometheus's envelope around the data of an answer.
+//! Prometheus's JSON envelope for successful responses.
 
 use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -6,28 +6,29 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use serde::Serialize;
 
-/// What stands before the data of a successful answer.
+/// The start of a successful response.
 const BEFORE_DATA: &str = r#"{"status":"success","data":"#;
-/// Size at which a piece of a long answer is sent.
+/// Chunk size of streamed responses.
 pub(crate) const PIECE_BYTES: usize = 64 << 10;
 
-/// What comes with a successful answer.
+/// The warnings, infos and trace of a successful response.
 #[derive(Debug, Default)]
 pub(crate) struct Warnings {
     pub(crate) warnings: Vec<String>,
     pub(crate) infos: Vec<String>,
-    /// What the answer does not cover. These are warnings, too, and such an answer must not be cached.
+    /// The data that the response does not cover. These are sent as warnings, and the response must not be
+    /// cached.
     pub(crate) missing: Vec<String>,
-    /// Where the time went, if somebody asked.
+    /// The query trace, if the client asked for one.
     pub(crate) trace: Option<serde_json::Value>,
 }
 
-/// A successful answer around `data`, which is JSON already.
+/// A successful response whose `data` is JSON already.
 pub(crate) fn success(data: &str, notes: &Warnings) -> Response {
     json_response(StatusCode::OK, notes, format!("{BEFORE_DATA}{data}{}", after_data(notes)).into())
 }
 
-/// What follows the data of a successful answer.
+/// The part of a successful response that follows the data.
 fn after_data(notes: &Warnings) -> String {
     let mut text = String::new();
     let warnings: Vec<&String> = notes.warnings.iter().chain(&notes.missing).collect();
@@ -43,7 +44,7 @@ fn after_data(notes: &Warnings) -> String {
     text
 }
 
-/// A successful answer whose data is any serialisable value.
+/// A successful response whose data is any serializable value.
 pub(crate) fn success_of<T: Serialize>(data: &T, notes: &Warnings) -> Response {
     success(&to_json(data), notes)
 }
@@ -56,7 +57,7 @@ pub(super) fn json_response(status: StatusCode, notes: &Warnings, body: Body) ->
     response
 }
 
-/// What another node has answered.
+/// The response of another node to a forwarded request.
 pub(crate) fn passed_on(status: StatusCode, body: Body) -> Response {
     json_response(status, &Warnings::default(), body)
 }
@@ -65,8 +66,8 @@ pub(crate) fn to_json<T: Serialize + ?Sized>(value: &T) -> String {
     serde_json::to_string(value).expect("strings, numbers and maps of them serialise")
 }
 
-/// A successful answer whose data is a list, with the text before and after it. A long list is written piece by
-/// piece while the client reads it; `memory` accounts for the items until then.
+/// A successful response whose data is a list between the strings `before` and `after`. A long list is
+/// streamed in chunks while the client reads it; `memory` accounts for the items until then.
 pub(crate) fn success_of_many<T: Send + 'static>(
     items: Vec<T>,
     write: fn(&mut String, &T),

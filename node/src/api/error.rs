@@ -1,4 +1,4 @@
-//! Errors as Prometheus answers them. Here they get their HTTP status and `errorType`.
+//! API errors, with the HTTP status and `errorType` that Prometheus uses.
 
 use std::hash::{BuildHasher as _, RandomState};
 
@@ -12,23 +12,23 @@ use saturn_replication::ReadError;
 
 use super::answer::{Warnings, json_response};
 
-/// The longest that a client should wait if this node has too much to do, in seconds.
+/// Maximum `Retry-After` of an overloaded node, in seconds.
 const WAIT_SECONDS_MAX: u64 = 4;
 
-/// An error in Prometheus's terms.
+/// An error response of the HTTP API.
 #[derive(Clone, Debug)]
 pub(crate) struct ApiError {
     status: StatusCode,
     error_type: &'static str,
     text: String,
-    /// When to come back, if that is known.
+    /// The `Retry-After` value, if it is known.
     wait_seconds: Option<u64>,
 }
 
-/// When to come back to a node that has too much to do, in seconds. Clients that were refused together must not come back
+/// A random `Retry-After` value in seconds, so that clients that were rejected together do not retry
 /// together.
 pub(crate) fn some_seconds() -> u64 {
-    // Random keys, and no call into the system for each.
+    // `RandomState` has random keys and needs no system call.
     1 + RandomState::new().hash_one(()) % WAIT_SECONDS_MAX
 }
 
@@ -37,32 +37,32 @@ impl ApiError {
         Self { status, error_type, text: text.into(), wait_seconds: None }
     }
 
-    /// The request is wrong: 400.
+    /// 400: the request is invalid.
     pub(crate) fn bad_data(text: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad_data", text)
     }
 
-    /// A parameter is wrong: 400.
+    /// 400: a parameter is invalid.
     pub(crate) fn parameter(name: &str, reason: &str) -> Self {
         Self::bad_data(format!("invalid parameter {name:?}: {reason}"))
     }
 
-    /// The request is over a limit of size: 413.
+    /// 413: the request exceeds a size limit.
     pub(crate) fn too_large(text: impl Into<String>) -> Self {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "bad_data", text)
     }
 
-    /// There is no such thing: 404.
+    /// 404: the resource does not exist.
     pub(crate) fn not_found(text: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not_found", text)
     }
 
-    /// The change would do harm and was not forced: 409.
+    /// 409: the change conflicts with the current state, or is unsafe and was not forced.
     pub(crate) fn conflict(text: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, "conflict", text)
     }
 
-    /// The caller has not proved that it may do this: 401.
+    /// 401: the credentials are missing or invalid.
     pub(crate) fn unauthorized(text: impl Into<String>) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
     }
@@ -71,47 +71,47 @@ impl ApiError {
         self.status == StatusCode::UNAUTHORIZED
     }
 
-    /// The caller is known, and may not do this: 403.
+    /// 403: the caller lacks the permission.
     pub(crate) fn forbidden(text: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, "forbidden", text)
     }
 
-    /// The caller tries too often: 429.
+    /// 429: the caller exceeds a rate limit.
     pub(crate) fn too_many(text: impl Into<String>) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", text)
     }
 
-    /// The same, and when to come back.
+    /// 429 with `Retry-After`.
     pub(crate) fn too_many_for(text: impl Into<String>, wait_seconds: u64) -> Self {
         Self { wait_seconds: Some(wait_seconds), ..Self::too_many(text) }
     }
 
-    /// Not now: 503.
+    /// 503: a temporary failure.
     pub(crate) fn unavailable(text: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text)
     }
 
-    /// The admin endpoints are off: 500, and the text that Prometheus has for it.
+    /// 500 with Prometheus's message for disabled admin endpoints.
     pub(crate) fn admin_disabled() -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "unavailable", "admin APIs disabled")
     }
 
-    /// A defect: 500.
+    /// 500: a bug in Saturn.
     pub(crate) fn internal(text: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", text)
     }
 
-    /// Whether what was asked for does not exist.
+    /// Whether the status is 404.
     pub(crate) fn is_not_found(&self) -> bool {
         self.status == StatusCode::NOT_FOUND
     }
 
-    /// Whether another node could have an answer.
+    /// Whether another node might be able to serve the request.
     pub(crate) fn is_unavailable(&self) -> bool {
         self.error_type == "unavailable"
     }
 
-    /// The message without its envelope, for clients that expect plain text.
+    /// The status and message, for clients that expect plain text.
     pub(crate) fn into_plain(self) -> (StatusCode, String) {
         (self.status, self.text)
     }

@@ -45,7 +45,8 @@ impl From<IsolationError> for ApiError {
     }
 }
 
-/// Narrows `filters` by some parameters: a series must have all extra labels, and match one of the extra filters.
+/// Narrows `filters` by the request's parameters: a series must have all extra labels, and match one of the
+/// extra filters.
 pub(super) fn narrow(filters: LabelFilters, pairs: &[(String, String)]) -> Result<LabelFilters, ApiError> {
     let (mut labels, mut selectors) = (Vec::new(), Vec::new());
     let too_many = || {

@@ -1,5 +1,4 @@
-//! Parameters of the query API: from the URL and, for POST, the form body; times and durations as
-//! Prometheus reads them.
+//! Request parameters from the URL and the form body, with times and durations in Prometheus's formats.
 
 use std::time::Duration;
 
@@ -14,10 +13,10 @@ use saturn_query_frontend::LabelFilters;
 use super::error::ApiError;
 use super::filters::{self, Filtering};
 
-/// All parameters in the order in which they came.
+/// The parameters of a request, in their original order.
 pub(crate) struct Params {
     pairs: Vec<(String, String)>,
-    /// How many of them are from the URL. The others are from the form.
+    /// The number of parameters that come from the URL. The others come from the form.
     in_url: usize,
 }
 
@@ -69,7 +68,7 @@ impl Params {
     /// A time, if given.
     pub(crate) fn time(&self, name: &'static str) -> Result<Option<TimestampMs>, ApiError> {
         let parse = |text| {
-            // Prometheus says it twice.
+            // Prometheus names the parameter twice.
             let invalid =
                 |e: String| ApiError::parameter(name, &format!("Invalid time value for '{name}': {e}"));
             parse_time(text).map_err(invalid)
@@ -77,7 +76,7 @@ impl Params {
         self.get(name).map(parse).transpose()
     }
 
-    /// A time that must be given.
+    /// A required time.
     pub(crate) fn required_time(&self, name: &'static str) -> Result<TimestampMs, ApiError> {
         let text = self.all(name).next().unwrap_or_default();
         parse_time(text).map_err(|e| ApiError::parameter(name, &e))
@@ -89,19 +88,19 @@ impl Params {
         self.get(name).map(parse).transpose()
     }
 
-    /// A duration that must be given.
+    /// A required duration in milliseconds.
     pub(crate) fn required_duration_ms(&self, name: &'static str) -> Result<i64, ApiError> {
         let text = self.all(name).next().unwrap_or_default();
         parse_duration_param(text).map_err(|e| ApiError::parameter(name, &e))
     }
 
-    /// The query's time limit, if given.
+    /// The query timeout, if given.
     pub(crate) fn timeout(&self) -> Result<Option<Duration>, ApiError> {
         let ms = self.duration_ms("timeout")?;
         Ok(ms.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0))))
     }
 
-    /// `limit`: how many results at most; 0 is no limit.
+    /// The maximum number of results, from `limit`. Zero means no limit.
     pub(crate) fn limit(&self) -> Result<Option<usize>, ApiError> {
         let Some(text) = self.get("limit") else { return Ok(None) };
         let limit: usize = text
@@ -128,7 +127,7 @@ impl Params {
     }
 }
 
-/// Seconds since the epoch, with fraction, or RFC 3339.
+/// Parses Unix seconds with an optional fraction, or an RFC 3339 time.
 pub(crate) fn parse_time(text: &str) -> Result<TimestampMs, String> {
     let invalid = || format!("cannot parse {text:?} to a valid timestamp");
     if let Ok(seconds) = text.parse::<f64>() {
@@ -138,7 +137,7 @@ pub(crate) fn parse_time(text: &str) -> Result<TimestampMs, String> {
     Ok(TimestampMs(time.as_millisecond()))
 }
 
-/// Seconds with fraction, or a Prometheus duration such as `1m30s`.
+/// Parses seconds with an optional fraction, or a Prometheus duration such as `1m30s`.
 fn parse_duration_param(text: &str) -> Result<i64, String> {
     let invalid = || format!("cannot parse {text:?} to a valid duration");
     if let Ok(seconds) = text.parse::<f64>() {
@@ -148,7 +147,7 @@ fn parse_duration_param(text: &str) -> Result<i64, String> {
     parse_duration(text).map_err(|_| invalid())
 }
 
-/// Seconds to whole milliseconds, if they fit 2^53 of them.
+/// Converts seconds to whole milliseconds, if the result is exact in a float.
 fn float_to_ms(seconds: f64) -> Option<i64> {
     let ms = (seconds * 1000.0).round();
     (ms.abs() < 9e15).then_some(ms as i64)

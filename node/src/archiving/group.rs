@@ -1,4 +1,4 @@
-//! A shard's Raft group and replicas, as the archive's rounds see them on the leader.
+//! Adapter that gives the archive crate access to a shard's Raft group and replicas, on the leader.
 
 use std::collections::BTreeSet;
 
@@ -27,12 +27,12 @@ pub(super) fn row(StateRow { key, value }: StateRow) -> Row {
 }
 
 impl Group<'_> {
-    /// One round for the shard.
+    /// Runs one round of archiving for the shard.
     pub(super) async fn archive(&self, state: &mut LeaderState, accepts_loss: bool) -> Result<Vec<Pending>> {
         let Self { archiving, serving, lead } = *self;
         serving.cluster.confirm(lead).await?;
         let settings = serving.cluster.settings()?;
-        // A round looks only at this node's days, so it must not have missed any.
+        // A round considers only the days on this node, so the node must first fetch any that it missed.
         let mut gathered = Ok(());
         if state.is_listing_due() || serving.cluster.is_behind() {
             gathered = serving.cluster.gather_missed(lead.shard, TimestampMs(archiving.clock.now_ms())).await;
@@ -60,7 +60,7 @@ impl Group<'_> {
         Ok(pending)
     }
 
-    /// The tenants that want Parquet tables.
+    /// The tenants that have the Parquet export enabled.
     fn table_tenants(&self, ClusterSettings { tenants, .. }: &ClusterSettings) -> BTreeSet<TenantId> {
         let setting = TenantSetting::named(OPEN_TABLE).expect("it is in the table");
         let here =

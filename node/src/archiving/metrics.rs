@@ -1,4 +1,4 @@
-//! What the node counts of the archive.
+//! Metrics of the archiver.
 
 use std::sync::atomic::AtomicU64;
 
@@ -7,22 +7,22 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 use saturn_ring::ArchivedObject;
 
-/// See the module's description.
+/// The counters and gauges of uploads, evictions and restores.
 #[derive(Default)]
 pub(super) struct ArchiveMetrics {
     uploaded_bytes: Counter,
     uploaded_samples: Counter,
     /// Rounds that failed.
     pub(super) failures: Counter,
-    /// Days that this node asked to let go early.
+    /// Days whose early eviction this node requested.
     pub(super) released_days: Counter,
-    /// Days and windows that are to be archived.
+    /// Days and windows that wait to be archived.
     pub(super) waiting: Gauge,
     /// Days and windows that the store has lost, and that the nodes cannot replace.
     pub(super) lost: Gauge,
     /// Whether a restore is unfinished.
     pub(super) restoring: Gauge,
-    /// When everything was archived last.
+    /// When the archive was last up to date.
     pub(super) done: Gauge<f64, AtomicU64>,
 }
 

@@ -1,6 +1,7 @@
-//! A node whose disk fills lets its oldest archived day go early, and asks the other replicas of its shards to do the same.
+//! Early eviction: a node whose disk is filling up drops its oldest archived day before retention ends, and
+//! asks the other replicas of its shards to do the same.
 //!
-//! No sample depends on this: each replica compares a day with the archive before it lets the day go.
+//! This cannot lose samples, because each replica compares a day with the archive before it drops it.
 
 use std::time::{Duration, Instant};
 
@@ -12,12 +13,13 @@ use serde::{Deserialize, Serialize};
 use super::Archiving;
 use crate::life::Serving;
 
-/// Time between two releases: retention has freed the space of one before the next is asked for.
+/// Minimum time between two evictions, so that retention has freed the space of one before the next is
+/// requested.
 const RELEASE_EVERY: Duration = Duration::from_secs(600);
-/// Younger days stay: late samples still come for them, and rules read them.
+/// Younger days are not evicted: late samples still arrive for them, and rules read them.
 const YOUNG_MS: i64 = 2 * DAY_MS;
 
-/// Which samples go early.
+/// A request to evict the archived days of some shards before a time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Release {
     shards: Vec<ShardId>,
@@ -25,7 +27,7 @@ pub(crate) struct Release {
 }
 
 impl Archiving {
-    /// What this node asks all members to release now, if its disk is too full.
+    /// The eviction to request from all members, if this node's disk is too full.
     pub(super) fn next_release(&self, serving: &Serving) -> Option<Release> {
         let used_percent = serving.engine.disk_used_percent();
         let is_paused = self.progress.lock().released.is_some_and(|at| at.elapsed() < RELEASE_EVERY);
@@ -53,7 +55,7 @@ impl Archiving {
         Some(Release { shards, before: day.end })
     }
 
-    /// Does what a member has asked for.
+    /// Applies an eviction that a member requested.
     pub(crate) fn release(&self, release: &Release) {
         release.shards.iter().for_each(|shard| self.view.release(*shard, release.before));
         if let Ok(serving) = self.now.serving() {

@@ -1,7 +1,9 @@
-//! Brings back what the archive has: into a new cluster all of it, into the one that wrote it the samples only.
+//! Restores a cluster from the archive. A new cluster gets samples and settings; the cluster that wrote the
+//! archive gets only samples by default.
 //!
-//! Each node fetches the samples of its own shards, and the leader of a shard's Raft group writes the group's rows. A node keeps the order
-//! and its progress in `restore.json` until it is done, so a restore continues after a restart or an outage of the store.
+//! Each node fetches the samples of its own shards, and the leader of each shard's Raft group writes the
+//! group's entries. A node keeps the plan and its progress in `restore.json` until it is done, so a restore
+//! continues after a restart or an outage of the store.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,54 +22,55 @@ use serde::{Deserialize, Serialize};
 use super::{Archiving, group};
 use crate::life::Serving;
 
-/// The row with the token of the last order that has changed a group's rows.
+/// The key that holds the token of the last restore that changed a group's entries.
 const RESTORED: &str = "archive/restored";
 /// The prefix of that token after a read-only restore.
 const DRILL: &str = "drill";
-/// Bytes of rows that are written at once.
+/// Maximum size of the entries that are written at once.
 const ROWS_BYTES: usize = 512 << 10;
-/// How long the leaders of all shards may take to write their rows.
+/// How long the leaders of all shards may take to write their entries.
 const ROWS_WITHIN: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The options of a restore.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wish {
-    /// As of when; `None`: the latest.
+    /// The point in time to restore. `None` means the latest.
     pub(crate) at_ms: Option<i64>,
-    /// How old the raw samples may be that come back.
+    /// Maximum age of the raw samples that are restored.
     pub(crate) samples: Duration,
-    /// Whether the archive stays that of its cluster.
+    /// Whether the archive remains owned by the cluster that wrote it.
     pub(crate) is_read_only: bool,
     /// Whether the cluster that owns the archive also gets back its settings, rules and dashboards.
     pub(crate) with_settings: bool,
 }
 
-/// How a restore treats the rows of the shards' Raft groups.
+/// How a restore treats the entries of the shards' Raft groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum RowsAction {
-    /// A new cluster gets all of them, with the index of the archive.
+    /// A new cluster gets all entries, including the archive index.
     TakeOver,
-    /// The same without notification settings, so that a drill sends no notifications.
+    /// Like `TakeOver`, but without notification settings, so that a drill sends no notifications.
     Drill,
-    /// All but the index are replaced.
+    /// All entries except the archive index are replaced.
     Replace,
-    /// They stay. The index continues after the catalogues that another cluster has written.
+    /// The entries stay. The index continues after the catalogues that another cluster has written.
     TakeBack,
-    /// A recovered cluster keeps its rows. Where the archive is ahead of the surviving replicas, the group gets the archive's index.
+    /// A recovered cluster keeps its entries. Where the archive is ahead of the surviving replicas, the group
+    /// gets the archive's index.
     Continue,
 }
 
-/// What all members are asked to restore.
+/// The restore that all members carry out.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Order {
-    /// As of when; `None`: the latest.
+    /// The point in time to restore. `None` means the latest.
     at_ms: Option<i64>,
-    /// Of older days only downsampled data comes back. Their raw samples are read in the archive.
+    /// Of older days only downsampled data is restored. Their raw samples are read from the archive.
     samples_from_ms: i64,
-    /// Names a takeover of the archive: each group gets its rows back once for it.
+    /// Identifies a takeover of the archive, so that each group restores its entries only once.
     token: Option<String>,
-    /// Another action than a takeover, and its token.
+    /// An action other than a takeover, and its token.
     #[serde(default)]
     other: Option<(RowsAction, String)>,
     /// Whether the cluster lacks the samples until they are restored, so that queries must warn.
@@ -93,7 +96,7 @@ struct Unfinished {
 }
 
 impl Archiving {
-    /// Prepares the archive and the cluster, and says what all members have to do.
+    /// Prepares the archive and the cluster for a restore, and returns the plan for all members.
     pub(crate) async fn order_restore(&self, serving: &Serving, wish: Wish) -> Result<Order> {
         let (own, at_ms) = (serving.cluster.settings()?, wish.at_ms);
         let stored = Catalogue::read(&self.view, ShardId(0), at_ms).await?.settings(&self.view).await?;
@@ -126,13 +129,14 @@ impl Archiving {
         if !has_written || action == Some(RowsAction::Replace) {
             serving.cluster.take_settings(&settings).await?;
         }
-        // After the settings, so that a restore that breaks off in between begins anew.
+        // This comes after the settings, so that a restore that is interrupted in between starts again.
         if !is_own && !wish.is_read_only {
             owner += 1;
             self.own(own.cluster, owner).await?;
         }
         let samples_ms = i64::try_from(wish.samples.as_millis()).unwrap_or(i64::MAX);
-        // A takeover may have ended before all groups had their rows. The others ignore this.
+        // A takeover may have stopped before all groups had their entries. Groups that have them ignore the
+        // token.
         let token = (action.is_none() && owner > 1).then(|| owner.to_string());
         let other = action.map(|action| (action, uuid::Uuid::new_v4().to_string()));
         Ok(Order {
@@ -149,7 +153,7 @@ impl Archiving {
         let _ = self.rows_restored.set(Box::new(hook));
     }
 
-    /// Restores this node's shards in the background. The order replaces an unfinished one.
+    /// Restores this node's shards in the background. The plan replaces an unfinished one.
     pub(crate) fn begin_restore(
         self: &Arc<Self>,
         serving: Arc<Serving>,
@@ -263,7 +267,7 @@ impl Archiving {
             let index = earlier.get(shard).cloned().unwrap_or_else(|| self.view.index(*shard));
             all.extend(restore::spans(&index).into_iter().map(|span| (Reverse(span), *shard)));
         }
-        // What is new comes first.
+        // Restore the newest data first.
         all.sort_unstable();
         self.report(|report| report.objects = all.len() as u64);
         let raw_from = TimestampMs(unfinished.order.samples_from_ms);
@@ -273,7 +277,7 @@ impl Archiving {
                 self.report(|report| report.done += same_start.len() as u64);
                 continue;
             }
-            // A deletion since the restore began must stay in force.
+            // A deletion since the restore began must stay in effect.
             self.refresh(serving);
             for (Reverse(span), shard) in same_start {
                 let index = earlier.get(shard).cloned().unwrap_or_else(|| self.view.index(*shard));
@@ -292,7 +296,7 @@ impl Archiving {
         Ok(())
     }
 
-    /// Writes the rows of those groups that this node leads, until all have them.
+    /// Writes the entries of the groups that this node leads, and waits until all its shards have theirs.
     async fn restore_rows(
         &self,
         serving: &Serving,

@@ -11,26 +11,27 @@ use super::value::Value;
 use super::{ConfigError, Given, read_file};
 use crate::access::networks::Networks;
 
-/// What holds for tenants that have no configuration: alerts can be seen, and nobody is notified.
+/// The Alertmanager configuration of tenants that have none: alerts are visible, and no notifications are
+/// sent.
 const BUILT_IN: &str = "\
 route: {receiver: nobody, group_by: [alertname], group_wait: 5s}
 receivers: [{name: nobody}]
 ";
 
-/// See the module's description.
+/// The settings of rule evaluation and notifications.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AlertingConfig {
-    /// The Alertmanager configuration of tenants that have none, in the form in which tenants post theirs.
+    /// The Alertmanager configuration of tenants that have none, in the format of the configuration API.
     pub(crate) fallback: String,
-    /// Alertmanagers that get all alerts instead of the built-in one.
+    /// External Alertmanagers that receive all alerts instead of the built-in one.
     pub(crate) alertmanagers: Vec<String>,
-    /// Labels that all alerts get.
+    /// Labels that are added to all alerts.
     pub(crate) external_labels: Labels,
-    /// Where users reach the cluster, without a slash at the end.
+    /// The external URL of the cluster, without a trailing slash.
     pub(crate) external_url: String,
-    /// Groups of rules that are evaluated at the same time.
+    /// Maximum number of rule groups that are evaluated concurrently.
     pub(crate) evaluations: usize,
-    /// Private networks to which notifications may go.
+    /// Private networks to which notifications may be sent.
     pub(crate) networks: Networks,
 }
 
@@ -41,7 +42,7 @@ pub(super) fn read(given: &Given) -> Result<AlertingConfig, ConfigError> {
     let urls = |flag| given.set(flag).map(Value::urls).transpose();
     let networks = match given.set(ALERTING_PRIVATE_NETWORKS) {
         Some(value) => value.networks()?,
-        // Only users of this host can write an address then.
+        // Only users of this host can configure a receiver then.
         None if listen.ip().is_loopback() => {
             ["0.0.0.0/0", "::/0"].map(|all| all.parse().expect("valid")).to_vec()
         }
@@ -58,7 +59,7 @@ pub(super) fn read(given: &Given) -> Result<AlertingConfig, ConfigError> {
     })
 }
 
-/// An Alertmanager configuration in the form in which tenants post theirs.
+/// Wraps an Alertmanager configuration in the format of the configuration API.
 fn wrapped(text: &str) -> String {
     serde_json::json!({ "alertmanager_config": text }).to_string()
 }

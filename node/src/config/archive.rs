@@ -14,18 +14,18 @@ use super::{ConfigError, Given};
 
 const MIB: u64 = 1 << 20;
 
-/// Where the archive is, and how it is used.
+/// The location and settings of the archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ArchiveConfig {
-    /// Without secrets: these come from the environment.
+    /// The URL has no credentials; those come from the environment.
     pub(crate) url: String,
     secrets: Option<Secrets>,
     allows_unencrypted: bool,
-    /// How long it keeps samples; `None`: for ever.
+    /// Retention of the archive. `None` means forever.
     pub(crate) kept: Option<Duration>,
     /// Size of the cache on disk.
     pub(crate) cache_bytes: u64,
-    /// How full a disk may be before archived days go early.
+    /// Disk usage above which archived days are evicted early.
     pub(crate) release_above_percent: u64,
 }
 
@@ -55,7 +55,7 @@ impl ArchiveConfig {
         Ok(Some(config))
     }
 
-    /// Sends nothing yet.
+    /// Creates the client of the bucket, without sending a request.
     pub(crate) fn open(&self) -> Result<Bucket, String> {
         let secrets = self.secrets.as_ref().map(Secrets::expose).unwrap_or_default();
         Bucket::open(&self.url, Cipher::new(&secrets).allowing_unencrypted(self.allows_unencrypted))

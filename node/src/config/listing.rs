@@ -1,29 +1,29 @@
-//! The settings in force, as `/api/v1/status/flags` and `/api/v1/status/config` show them.
+//! The effective settings, as `/api/v1/status/flags` and `/api/v1/status/config` show them.
 //!
-//! Of the secret only the path of its file is a setting, so nothing here has to be hidden.
+//! Secrets are configured only by the paths of their files, so nothing here needs to be hidden.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::settings::{self, ABOUT_TENANTS, Kind};
 
-/// Every setting with its text; empty where nothing is set and there is no default.
+/// Every flag with its value. The value is empty if the setting is unset and has no default.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Listing(pub(crate) Vec<(&'static str, String)>);
 
 impl Listing {
-    /// Texts by flag.
+    /// The values by flag.
     pub(crate) fn flags(&self) -> BTreeMap<&str, &str> {
         self.0.iter().map(|(flag, text)| (*flag, text.as_str())).collect()
     }
 
-    /// Those about tenants.
+    /// The settings that concern tenants.
     pub(crate) fn about_tenants(&self) -> Vec<(String, String)> {
         let shared = self.0.iter().filter(|(flag, _)| ABOUT_TENANTS.contains(flag));
         shared.map(|(flag, text)| ((*flag).to_owned(), text.clone())).collect()
     }
 
-    /// The configuration file that would set all of this.
+    /// A configuration file with the same settings.
     pub(crate) fn yaml(&self) -> String {
         let mut yaml = String::new();
         let mut section = String::new();
@@ -38,7 +38,7 @@ impl Listing {
             let (parent, key) = path.split_once('.').unwrap_or(("", &path));
             if parent != section {
                 section = parent.to_owned();
-                // Writing to a string does not fail, here and below.
+                // Writing to a string cannot fail.
                 let _ = writeln!(yaml, "{section}:");
             }
             let indent = if parent.is_empty() { "" } else { "  " };

@@ -4,12 +4,12 @@
 use std::fs;
 use std::path::Path;
 
-/// The memory controller of control groups: the name of its hierarchy in `/proc/self/cgroup`, where that is mounted, and
-/// the file with the limit. Version 2, and version 1.
+/// The memory controllers of cgroup v2 and v1: the name in `/proc/self/cgroup`, the mount point, and the file
+/// with the limit.
 const CONTROLLERS: [(&str, &str, &str); 2] =
     [("", "/sys/fs/cgroup", "memory.max"), ("memory", "/sys/fs/cgroup/memory", "memory.limit_in_bytes")];
 
-/// In bytes; `None` if it is unknown. `set_mib`: the operator's setting, or 0.
+/// The usable memory in bytes, or `None` if it is unknown. `set_mib` is the operator's setting, or 0.
 pub(super) fn usable_bytes(set_mib: u64) -> Option<u64> {
     if set_mib > 0 {
         return Some(set_mib << 20);
@@ -26,7 +26,7 @@ fn limits(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Vec<u64> {
         let of_controller = |line: &&str| line.split(':').nth(1).is_some_and(is_named);
         let group =
             groups.lines().find(of_controller).and_then(|line| line.splitn(3, ':').nth(2)).unwrap_or("/");
-        // In a container, the group's own folder may be the mount itself.
+        // In a container, the group's own directory may be the mount point itself.
         for folder in Path::new(group.trim_start_matches('/')).ancestors() {
             let text = read(&Path::new(mount).join(folder).join(file));
             limits.extend(text.and_then(|text| text.trim().parse::<u64>().ok()));

@@ -1,10 +1,9 @@
-//! Flags of Prometheus that Saturn does not have, each with what to do instead.
+//! Hints for Prometheus flags that Saturn does not have.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command};
 
-/// A flag of Prometheus, or the start of several if it ends with a dot, and the answer to whoever types it. The first row
-/// that fits counts.
+/// Prometheus flags and the hint for each. A name that ends with a dot is a prefix. The first match applies.
 const ANSWERS: &[(&str, &str)] = &[
     (
         "web.listen-address",
@@ -50,13 +49,13 @@ const ANSWERS: &[(&str, &str)] = &[
     ("auto-gomaxprocs", "Saturn uses the processors that its container may use; leave the flag out"),
 ];
 
-/// Parses the command line of the server; ends the process if that is wrong, or asks for help or the version.
+/// Parses the command line. Exits if it is invalid, or asks for help or the version.
 pub(crate) fn matches(mut command: Command) -> ArgMatches {
     let parsed = command.try_get_matches_from_mut(std::env::args_os());
     parsed.unwrap_or_else(|error| explained(&mut command, error).exit())
 }
 
-/// The same error, with what to do if it is about a flag of Prometheus.
+/// Adds the hint to an error about a Prometheus flag.
 fn explained(command: &mut Command, error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(arg)) = error.get(ContextKind::InvalidArg) else { return error };
     let flag = arg.trim_start_matches('-').split('=').next().unwrap_or_default();

@@ -1,17 +1,17 @@
-//! The one table of the server's settings. Flags, environment variables, YAML keys, their help and the
-//! table in `docs/reference/settings.md` are all made from it.
+//! The table of all server settings. Flags, environment variables, YAML keys, help texts and
+//! `docs/reference/settings.md` are generated from it.
 //!
-//! A setting has one name, its flag's. The YAML path and the environment variable follow from it:
+//! The YAML path and the environment variable of a setting are derived from its flag:
 //! `--cluster.replication-factor`, `cluster.replication_factor`, `SATURN_CLUSTER_REPLICATION_FACTOR`.
 
 mod setting;
 
 pub(crate) use setting::{CONFIG_FILE, Kind, Setting};
 
-/// Most entries in a list of addresses.
+/// Maximum number of entries in a list of addresses.
 const JOIN_ENTRIES_MAX: u64 = 64;
 
-/// Most entries in a list of pairs.
+/// Maximum number of entries in a list of pairs.
 const PAIRS_MAX: u64 = 10_000;
 
 pub(super) const DATA_DIR: &str = "data-dir";
@@ -74,8 +74,8 @@ pub(super) const TRACING_ENDPOINT: &str = "tracing.endpoint";
 pub(super) const TRACING_ONE_IN: &str = "tracing.one-in";
 pub(super) const TENANT_DEFAULT: &str = "tenant.default";
 
-/// Settings that older versions expect to be equal on all nodes. They count until the cluster has decided about
-/// tenants.
+/// Settings that older versions expect to be equal on all nodes. They apply until the cluster has stored its
+/// tenant settings.
 pub(super) const ABOUT_TENANTS: &[&str] = &[
     RETENTION_TIME,
     HALF_HOURS_TIME,
@@ -89,7 +89,7 @@ pub(super) const ABOUT_TENANTS: &[&str] = &[
     TENANT_DEFAULT,
 ];
 
-/// Settings that a running node takes into force when it reads them again. The others need a restart.
+/// Settings that a running node applies on reload. The others need a restart.
 pub(crate) const APPLIED: &[&str] = &[CONNECTIONS_MAX, MEMORY_MAX, MOVES_RATE, SHUTDOWN_DELAY, LOG_LEVEL];
 
 /// Every setting of the server, in the order of `--help`.
@@ -672,7 +672,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
 ];
 
-/// The row of `flag`.
+/// The setting with this flag.
 pub(super) fn named(flag: &str) -> &'static Setting {
     SETTINGS.iter().find(|setting| setting.flag == flag).expect("the constants above are rows of the table")
 }

@@ -1,4 +1,4 @@
-//! The file that names listeners and topics of Kafka: `--sources.file`.
+//! The sources file (`--sources.file`), which configures socket listeners and Kafka topics.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,11 +11,11 @@ use serde::Deserialize;
 use super::settings::SOURCES_FILE;
 use super::{ConfigError, Given};
 
-/// Where samples come from besides the HTTP listener.
+/// The sources of samples besides the HTTP listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct SourcesConfig {
-    /// Further addresses that answer only OTLP, over gRPC and HTTP.
+    /// Additional addresses that serve only OTLP, over gRPC and HTTP.
     pub(crate) otlp: Vec<SocketAddr>,
     pub(crate) listeners: Vec<ListenerConfig>,
     pub(crate) kafka: Vec<TopicConfig>,
@@ -48,9 +48,9 @@ pub(crate) struct TopicConfig {
     pub(crate) brokers: Vec<String>,
     pub(crate) topic: String,
     pub(crate) format: RecordFormat,
-    /// Of records that name none.
+    /// The tenant of records that do not name one.
     pub(crate) tenant: TenantId,
-    /// Without it, `saturn-` and the topic.
+    /// The consumer group. Defaults to `saturn-` followed by the topic.
     pub(crate) group: Option<String>,
     #[serde(default = "seconds::<45>", deserialize_with = "duration")]
     pub(crate) session_timeout: Duration,
@@ -77,7 +77,7 @@ pub(crate) enum RecordFormat {
 pub(crate) struct KafkaTls {
     pub(crate) ca_file: Option<String>,
     pub(crate) cert_file: Option<String>,
-    /// Without it, the key is in the file of the certificate.
+    /// Defaults to the certificate file.
     pub(crate) key_file: Option<String>,
 }
 

@@ -17,7 +17,7 @@ const MIB: u64 = 1 << 20;
 /// too.
 const SERIES_BYTES: u64 = 1024;
 
-/// What an operator can set of the engine.
+/// The configurable options of the storage engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StorageConfig {
     sync_interval: Duration,
@@ -56,7 +56,7 @@ impl StorageConfig {
     /// The options of an engine in `dir`. It keeps all samples until it gets the tenants' settings.
     pub(crate) fn engine_options(&self, dir: PathBuf) -> EngineOptions {
         let default = EngineOptions::new(dir);
-        // On a small node, a part of its memory instead of the default.
+        // A small node uses a fraction of its memory instead of the default.
         let part = |of: u64, default: usize| {
             let bytes = self.memory_bytes_max.map(|bytes| usize::try_from(bytes / of).unwrap_or(usize::MAX));
             bytes.map_or(default, |bytes| bytes.min(default))

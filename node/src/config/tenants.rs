@@ -1,8 +1,7 @@
-//! The tenant settings in the flags: retention, durability, number of shards, and the tenant of requests that do
-//! not name one.
+//! The flags that set tenant settings: retention, durability, shuffle shard size, and the default tenant.
 //!
-//! A new cluster takes over the flags of its first node. From then on the cluster decides (`saturnctl tenant`),
-//! and nodes ignore flags that differ.
+//! A new cluster adopts the flags of its first node. After that, `saturnctl tenant` changes the settings, and
+//! nodes ignore flags that differ.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,12 +21,12 @@ use super::settings::{
 use super::value::{Value, parse_kept};
 use super::{ConfigError, Given};
 
-/// See the module's description.
+/// The tenant settings from this node's flags.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TenantConfig {
-    /// All of it.
+    /// All settings, including defaults.
     pub(crate) tenants: Arc<Tenants>,
-    /// The part that was set explicitly.
+    /// The settings that were set explicitly.
     pub(crate) flags: Vec<TenantFlag>,
 }
 
@@ -54,7 +53,7 @@ pub(super) fn read(given: &Given) -> Result<TenantConfig, ConfigError> {
 }
 
 impl<'a> Reader<'a> {
-    /// The pairs of a list by tenant, if somebody has set it.
+    /// The `TENANT=VALUE` pairs of a flag, if it is set.
     fn pairs(&self, flag: &str) -> Result<Vec<(TenantId, String, &'a Value)>, ConfigError> {
         let Some(value) = self.given.set(flag) else { return Ok(Vec::new()) };
         let pair = |(name, text): (String, String)| {
@@ -83,7 +82,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// How long samples are kept: the default, named classes, and tenants that have a time or class of their own.
+    /// Reads the default retention, the named classes, and the retention of individual tenants.
     fn retention(&mut self) -> Result<(), ConfigError> {
         let ms = |kept: Option<Duration>| {
             kept.map_or(FOR_EVER, |kept| u64::try_from(kept.as_millis()).unwrap_or(FOR_EVER))
@@ -95,7 +94,7 @@ impl<'a> Reader<'a> {
         for (flag, setting) in
             [(HALF_HOURS_TIME, RETENTION_HALF_HOURS), (QUARTER_DAYS_TIME, RETENTION_QUARTER_DAYS)]
         {
-            // Whoever sets one time means all that is kept.
+            // If only the retention time is set, it also applies to downsampled data.
             if self.given.set(flag).is_some() || !is_time_given {
                 self.put(flag, None, setting, ms(self.given.value(flag).kept()?));
             }
@@ -119,7 +118,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// When writes are acknowledged.
+    /// Reads the durability modes.
     fn durability(&mut self) -> Result<(), ConfigError> {
         let number = |word: &str| u64::from(word == "interval");
         let default = number(self.given.value(DURABILITY_MODE).choice()?);
@@ -134,7 +133,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The number of shards per tenant.
+    /// Reads the shuffle shard sizes.
     fn spread(&mut self) -> Result<(), ConfigError> {
         let setting = settings::named(SHARDS_PER_TENANT);
         let parse = |text: &str| parse_spread(text, setting.max);
@@ -156,7 +155,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// `N`, or `N/M`. With `N` alone, all shards are read.
+/// Parses `N` or `N/M`. With `N` alone, queries read all shards.
 fn parse_spread(text: &str, max: u64) -> Option<Spread> {
     let number = |text: &str| {
         let number: u16 = text.parse().ok()?;

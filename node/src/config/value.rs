@@ -1,5 +1,5 @@
-//! Parses the text of a setting and checks it against the bounds in the table. An error names the setting, the
-//! text, the accepted values, and the origin of the text.
+//! Parses the value of a setting and checks it against the bounds in the table. An error names the setting,
+//! the value, its origin and the accepted values.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
@@ -12,7 +12,7 @@ use saturn_model::TenantId;
 use super::ConfigError;
 use super::settings::{Kind, Setting};
 
-/// Where the text of a setting came from.
+/// The origin of a setting's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// The command line.
@@ -26,7 +26,7 @@ pub(crate) enum Origin {
         /// The line, counted from 1.
         line: usize,
     },
-    /// Nobody set it.
+    /// The setting's default.
     Default,
 }
 
@@ -41,7 +41,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A setting with its text.
+/// The unparsed value of a setting.
 #[derive(Debug, Clone)]
 pub(super) struct Value {
     pub(super) setting: &'static Setting,
@@ -50,7 +50,7 @@ pub(super) struct Value {
 }
 
 impl Value {
-    /// The error that refuses this text, with what is wanted.
+    /// The error for this value. `expected` describes the accepted values.
     pub(super) fn refused(&self, wants: impl Into<String>) -> ConfigError {
         ConfigError::Invalid {
             flag: self.setting.flag,
@@ -133,7 +133,7 @@ impl Value {
         self.text.parse().map_err(|_| self.refused(self.setting.wants()))
     }
 
-    /// How long samples are kept; `None` is for ever.
+    /// A retention time. `None` means forever.
     pub(super) fn kept(&self) -> Result<Option<Duration>, ConfigError> {
         parse_kept(&self.text, self.setting.min, self.setting.max)
             .ok_or_else(|| self.refused(self.setting.wants()))
@@ -161,7 +161,7 @@ impl Value {
         if self.within(pairs.len() as u64) { Ok(pairs) } else { Err(self.refused(self.setting.wants())) }
     }
 
-    /// Addresses of HTTP servers, without a slash at the end.
+    /// A list of HTTP URLs, without trailing slashes.
     pub(super) fn urls(&self) -> Result<Vec<String>, ConfigError> {
         let read = |entry: &str| {
             let url = reqwest::Url::parse(entry.trim()).ok();
@@ -171,7 +171,7 @@ impl Value {
         self.entries(read)
     }
 
-    /// Networks in the notation `10.0.0.0/8`; a single address is one, too.
+    /// A list of networks in CIDR notation, or of single addresses.
     pub(super) fn networks(&self) -> Result<Vec<IpNet>, ConfigError> {
         self.entries(|entry| {
             let address = || entry.trim().parse::<IpAddr>().ok().map(IpNet::from);
@@ -179,7 +179,7 @@ impl Value {
         })
     }
 
-    /// The entries of a list, each as `read` reads it.
+    /// Parses each entry of a list with `read`.
     fn entries<T>(&self, read: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, ConfigError> {
         let entries: Option<Vec<T>> = self.text.split(',').map(read).collect();
         let entries = entries.filter(|entries| self.within(entries.len() as u64));
@@ -191,7 +191,7 @@ impl Value {
     }
 }
 
-/// A Prometheus duration within bounds of hours, or `forever`.
+/// Parses a Prometheus duration within bounds in hours, or `forever`.
 pub(super) fn parse_kept(text: &str, hours_min: u64, hours_max: u64) -> Option<Option<Duration>> {
     if text == "forever" {
         return Some(None);
@@ -200,7 +200,7 @@ pub(super) fn parse_kept(text: &str, hours_min: u64, hours_max: u64) -> Option<O
     (hours_min * 3_600_000..=hours_max * 3_600_000).contains(&ms).then(|| Some(Duration::from_millis(ms)))
 }
 
-/// `host:port` or `[v6]:port`, with a port that one can send to.
+/// Whether a string is `host:port` or `[v6]:port`, with a port other than 0.
 fn is_host_and_port(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
     let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));

@@ -1,36 +1,36 @@
-//! Reads the configuration file into settings with the line of each.
+//! Parses the configuration file into settings, each with its line number.
 //!
-//! The file holds mappings, texts and lists of texts. Scalars stay text, as flags and environment
-//! variables are: one place (`value.rs`) judges them all. Anchors, aliases, tags and several
-//! documents are refused.
+//! The file holds mappings, scalars and lists of scalars. Scalars remain strings, like flags and environment
+//! variables, so that `value.rs` validates them all. Anchors, aliases, tags and multiple documents are
+//! rejected.
 
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 use super::settings::SETTINGS;
 
-/// Longest configuration file, in bytes.
+/// Maximum size of the configuration file.
 pub(super) const CONFIG_FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Deepest nesting that a key of ours has, and some room to name a wrong one.
+/// Maximum nesting depth. It is above that of any known key, so that an unknown key can still be named.
 const DEPTH_MAX: usize = 8;
 
-/// A setting as the file states it.
+/// A setting in the file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// The path of its key, dots between the parts.
+    /// The dotted path of its key.
     pub(super) path: String,
     pub(super) line: usize,
     pub(super) value: String,
 }
 
-/// What is wrong with the file, and where.
+/// An error in the file, with its line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Problem {
     pub(super) line: usize,
     pub(super) text: String,
 }
 
-/// Reads the settings of `text`; every key is known afterwards.
+/// Parses the file. All returned keys are known settings.
 pub(super) fn read(text: &str) -> Result<Vec<Entry>, Problem> {
     let mut reader = Reader::default();
     for next in Parser::new_from_str(text) {
@@ -41,7 +41,7 @@ pub(super) fn read(text: &str) -> Result<Vec<Entry>, Problem> {
     Ok(reader.entries)
 }
 
-/// A collection that is open at this place of the file.
+/// A collection that is open at the current position.
 #[derive(Debug)]
 enum Open {
     /// A mapping; the key whose value comes next, if one was read.
@@ -154,7 +154,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The value of the innermost mapping's key was read to its end.
+    /// Marks the value of the innermost mapping's key as complete.
     fn value_ended(&mut self) {
         if let Some(Open::Mapping { key, .. }) = self.open.last_mut() {
             *key = None;
@@ -170,7 +170,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The path of the keys that are open.
+    /// The dotted path of the current key.
     fn path(&self) -> String {
         let keys = self.open.iter().filter_map(|open| match open {
             Open::Mapping { key, .. } => key.as_deref(),
@@ -213,9 +213,9 @@ fn check_key(path: &str, line: usize) -> Result<(), Problem> {
     Err(Problem { line, text })
 }
 
-/// The known path that `path` was most likely meant to be.
+/// The known path that is most similar to `path`.
 fn nearest<'a>(path: &str, known: &'a [String]) -> Option<&'a str> {
-    // Dashes and dots are how the same setting is written as a flag.
+    // The flag of the same setting has dashes and dots.
     let plain = |text: &str| text.replace(['-', '.'], "_");
     let wanted = plain(path);
     let similarity = |other: &str| strsim::jaro_winkler(&wanted, &plain(other));

@@ -1,4 +1,4 @@
-//! The agent of the demo. It watches this host, and scrapes the nodes and the shop.
+//! The agent of the demo. It collects the metrics of this host, and scrapes the nodes and the shop.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,7 +13,7 @@ use super::{NODES, Stage, TENANT, beside};
 
 const FIRST_SAMPLES_WITHIN: Duration = Duration::from_secs(60);
 
-/// Returns when each of its sources has a sample.
+/// Starts the agent, and waits until each of its targets has a sample.
 pub(super) async fn start(stage: &Stage, door: SocketAddr, dir: &Path) -> anyhow::Result<()> {
     let describe = |node: &super::Place| {
         (format!("http://{}", node.http), json!({"targets": [node.http], "labels": {"zone": node.zone}}))

@@ -1,5 +1,5 @@
-//! The address that visitors of the demo use. Requests go to a node that answers, as behind a load balancer; those below `/demo`
-//! are about the demo itself.
+//! The load balancer of the demo. It forwards requests to a node that responds, so that the web UI stays up
+//! when a node dies. Paths below `/demo` control the demo itself.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use tokio::net::TcpListener;
 
 use super::{Stage, inbox, samples};
 
-/// Tells the pages that they are those of a demo.
+/// Tells the web UI that it is part of a demo.
 const MARK: HeaderName = HeaderName::from_static("saturn-demo");
-/// Largest body of a request.
+/// Maximum size of a request body.
 const BODY_BYTES_MAX: usize = 64 << 20;
-/// Headers that are about one connection.
+/// Hop-by-hop headers, which are not forwarded.
 const OF_CONNECTION: [HeaderName; 4] = [HOST, CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING];
 
-/// Begins to answer at an address.
+/// Starts to serve at an address.
 pub(super) async fn open(address: SocketAddr, stage: &Arc<Stage>) -> anyhow::Result<()> {
     let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
     let changes = Router::new()
@@ -43,7 +43,7 @@ pub(super) async fn open(address: SocketAddr, stage: &Arc<Stage>) -> anyhow::Res
     Ok(())
 }
 
-/// Pages of other sites must not stop nodes.
+/// Rejects cross-site requests, so that other sites cannot stop nodes.
 async fn refuse_other_sites(request: Request, next: Next) -> Response {
     let site = request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes);
     if matches!(site, None | Some(b"same-origin" | b"none")) {
@@ -75,7 +75,7 @@ async fn change_shop(State(stage): State<Arc<Stage>>, Path(action): Path<String>
     StatusCode::NO_CONTENT.into_response()
 }
 
-/// Everything else is for a node.
+/// Forwards a request to the first node that can serve it.
 async fn pass_on(State(stage): State<Arc<Stage>>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let body = match axum::body::to_bytes(body, BODY_BYTES_MAX).await {
@@ -93,7 +93,7 @@ async fn pass_on(State(stage): State<Arc<Stage>>, request: Request) -> Response 
         let Ok(answer) = answer.bytes().await else { continue };
         headers.insert(MARK, HeaderValue::from_static("yes"));
         let answer = (status, headers, Body::from(answer)).into_response();
-        // A node that has just started cannot answer yet. Another one can.
+        // A node that has just started is not ready yet, but another one may be.
         if status != StatusCode::SERVICE_UNAVAILABLE {
             return answer;
         }

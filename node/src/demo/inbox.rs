@@ -1,4 +1,4 @@
-//! The rules of the demo, and the inbox for their alerts.
+//! The alerting rules of the demo, and the webhook receiver that shows their notifications.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::nodes::send;
 use super::{Stage, say};
 
-/// Most messages that are kept.
+/// Maximum number of messages that are kept.
 const KEPT_MAX: usize = 100;
 
 const RULES: &str = r#"
@@ -30,18 +30,18 @@ rules:
   annotations: {summary: '{{ $value | humanizePercentage }} of the checkouts fail'}
 "#;
 
-/// What came in, the newest last.
+/// The received messages, oldest first.
 #[derive(Default)]
 pub(super) struct Messages(Mutex<Vec<Value>>);
 
 impl Messages {
-    /// The newest first.
+    /// The messages, newest first.
     pub(super) fn newest(&self) -> Vec<Value> {
         self.0.lock().iter().rev().cloned().collect()
     }
 }
 
-/// Takes a notification.
+/// Receives a webhook notification.
 pub(super) async fn take(State(stage): State<Arc<Stage>>, Json(notification): Json<Value>) {
     for alert in notification["alerts"].as_array().into_iter().flatten() {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -64,7 +64,7 @@ pub(super) async fn take(State(stage): State<Arc<Stage>>, Json(notification): Js
     }
 }
 
-/// Gives the cluster its rules, and the inbox as the receiver of their alerts.
+/// Stores the rules in the cluster, and configures the inbox as the receiver of their alerts.
 pub(super) async fn connect(stage: &Stage, inbox: &str) -> anyhow::Result<()> {
     let config = format!(
         "{{route: {{receiver: inbox, group_by: [alertname], group_wait: 1s, group_interval: 5s}}, \

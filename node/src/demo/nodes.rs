@@ -1,4 +1,4 @@
-//! The nodes of the demo: child processes that run this program. What dies starts again, as with a service manager.
+//! The nodes of the demo: child processes of this program, which are restarted when they die.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use super::{Stage, TENANT, say};
 
 const CANARY_TENANT: &str = "canary";
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// Some parts of a new cluster only have a leader after some seconds.
+/// Some Raft groups of a new cluster need a few seconds to elect a leader.
 const CONNECT_WITHIN: Duration = Duration::from_secs(60);
 const STOP_WITHIN: Duration = Duration::from_secs(20);
 /// Marks a child of the demo, so that it ends with its parent.
@@ -34,7 +34,7 @@ pub(crate) fn die_with_parent_if_child() {
     }
 }
 
-/// Where a node is.
+/// The identity, addresses and files of a node.
 #[derive(Clone)]
 pub(super) struct Place {
     pub(super) id: String,
@@ -48,9 +48,9 @@ pub(super) struct Place {
 
 struct Node {
     place: Place,
-    /// What the node is told to join.
+    /// The value of `--cluster.join`.
     join: String,
-    /// Where visitors are.
+    /// The URL of the load balancer.
     url: String,
     child: Option<Child>,
     died: Instant,
@@ -81,14 +81,14 @@ impl Node {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
-            // Ctrl-C reaches the parent only; it stops the children in order.
+            // Only the parent receives Ctrl-C; it stops the children in order.
             .process_group(0)
             .kill_on_drop(true);
         self.child = Some(command.spawn().with_context(|| format!("cannot start {}", place.id))?);
         Ok(())
     }
 
-    /// Says so if the node has died.
+    /// Reports it if the node's process has exited.
     fn notice_death(&mut self) -> anyhow::Result<()> {
         let Some(status) = self.child.as_mut().map(Child::try_wait).transpose()?.flatten() else {
             return Ok(());
@@ -123,7 +123,7 @@ impl Nodes {
         self.0.iter().map(|node| &node.place)
     }
 
-    /// Starts those again that have been dead for long enough.
+    /// Restarts the nodes that have been down for long enough.
     pub(super) fn look_after(&mut self) -> anyhow::Result<()> {
         for node in &mut self.0 {
             node.notice_death()?;
@@ -135,7 +135,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Ends a node as a power cut would. Whether there is such a node.
+    /// Kills a node with SIGKILL. Returns whether the node exists.
     pub(super) fn kill(&mut self, id: &str) -> anyhow::Result<bool> {
         let Some(node) = self.0.iter_mut().find(|node| node.place.id == id) else { return Ok(false) };
         if let Some(child) = &mut node.child {
@@ -144,7 +144,7 @@ impl Nodes {
         Ok(true)
     }
 
-    /// What a visitor sees of them.
+    /// The state of the nodes, for the web UI.
     pub(super) fn state(&self) -> Value {
         let state = |node: &Node| {
             let down = node
@@ -185,7 +185,7 @@ pub(super) async fn wait_until_ready(stage: &Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sends a request about the tenant of the demo until a node does what it asks for.
+/// Sends a request for the demo's tenant, and retries until a node accepts it.
 pub(super) async fn send(
     stage: &Stage,
     request: impl Fn(&reqwest::Client, &str) -> reqwest::RequestBuilder,
@@ -209,12 +209,12 @@ pub(super) async fn send(
     }
 }
 
-/// Stops processes, and waits until they have ended.
+/// Stops processes, and waits until they have exited.
 pub(super) async fn stop(children: Vec<Child>) {
     for child in &children {
         let pid = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
         if let Some(pid) = pid {
-            // The only failure is that it has ended already.
+            // This fails only if the process has already exited.
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         }
     }

@@ -1,4 +1,4 @@
-//! The samples of the shop: the demo writes its past, and the agent scrapes its present.
+//! The samples of the shop: the demo backfills its history, and the agent scrapes its current values.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use super::nodes::{Place, send};
 use super::shop::Shop;
 use super::{Stage, TENANT};
 
-/// The shop was open for so long before the demo began.
+/// Length of the backfilled history.
 const PAST_MS: i64 = 3 * 3_600_000;
 const PAST_STEP_MS: i64 = 15_000;
-/// Long ago, payments were slow for a while.
+/// Age of an earlier incident in the history.
 const PAST_TROUBLE_MS: i64 = 100 * 60_000;
 
-/// Writes what happened in the shop before the demo began, so that graphs have something to show.
+/// Backfills the shop's history, so that graphs have data from the start.
 pub(super) async fn write_past(stage: &Stage) -> anyhow::Result<()> {
     let now_ms = clock::unix_ms();
     let mut shop = Shop::new(now_ms - PAST_MS);
@@ -56,7 +56,7 @@ pub(super) async fn write_past(stage: &Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How the shop is now, for the agent to scrape.
+/// The shop's metrics in the text exposition format.
 pub(super) async fn shop_page(State(stage): State<Arc<Stage>>) -> String {
     let (mut shop, mut text) = (stage.shop.lock(), String::new());
     shop.go_on_until(clock::unix_ms());
@@ -67,7 +67,7 @@ pub(super) async fn shop_page(State(stage): State<Arc<Stage>>) -> String {
     text
 }
 
-/// Writes a request of remote-write to the first node that takes it.
+/// Sends a remote-write request to the first node that accepts it.
 async fn write(stage: &Stage, request: &[u8]) -> anyhow::Result<()> {
     let body = snappy::compress(request);
     let places: Vec<Place> = stage.nodes.lock().places().cloned().collect();

@@ -1,24 +1,24 @@
-//! The shop of the demo: four services whose metrics look like those of real ones. Payments can become slow; then checkouts
-//! fail, and orders wait.
+//! The simulated shop of the demo: four services with realistic metrics. When payments become slow, checkouts
+//! fail and orders queue up.
 
 use std::f64::consts::TAU;
 
 use saturn_model::{Labels, MetricMetadata, MetricType};
 
-/// How long the shop is broken if nobody repairs it.
+/// Duration of an incident that is not repaired.
 const BROKEN_MS: i64 = 300_000;
 const INSTANCES: [&str; 2] = ["shop-1", "shop-2"];
 /// Bounds of the histograms, in seconds.
 const BOUNDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-/// Orders that are processed in a second, at most.
+/// Maximum number of orders that are processed per second.
 const ORDERS_PER_SECOND: f64 = 12.0;
 
-/// A service, and how it is when all is well.
+/// A service and its normal load.
 struct Service {
     name: &'static str,
     requests_per_second: f64,
     seconds: f64,
-    /// What is added to its share of failed requests, and what its duration is multiplied with, while payments are slow.
+    /// The added error rate and the latency factor during an incident.
     trouble: (f64, f64),
 }
 
@@ -29,7 +29,7 @@ const SERVICES: [Service; 4] = [
     Service { name: "payment", requests_per_second: 6.0, seconds: 0.06, trouble: (0.35, 25.0) },
 ];
 
-/// What one instance of a service has counted.
+/// The counters of one instance of a service.
 #[derive(Clone, Default)]
 struct Counts {
     succeeded: f64,
@@ -38,7 +38,7 @@ struct Counts {
     within: [f64; BOUNDS.len()],
 }
 
-/// See the module's description.
+/// The state of the simulation.
 pub(super) struct Shop {
     now_ms: i64,
     broken_until_ms: i64,
@@ -63,7 +63,7 @@ impl Shop {
         self.broken_until_ms = i64::MIN;
     }
 
-    /// Lets customers come until then.
+    /// Simulates the traffic up to a time.
     pub(super) fn go_on_until(&mut self, now_ms: i64) {
         let seconds = (now_ms - self.now_ms).max(0) as f64 / 1000.0;
         self.now_ms = now_ms;
@@ -117,7 +117,7 @@ impl Shop {
         figures
     }
 
-    /// What the metrics mean.
+    /// The metadata of the shop's metrics.
     pub(super) fn metadata() -> [MetricMetadata; 3] {
         let about = |metric: &str, kind, help: &str| MetricMetadata {
             metric: metric.into(),

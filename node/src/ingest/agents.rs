@@ -1,4 +1,5 @@
-//! The API of the fleet: heartbeats, the inventory, tags and remote configurations. The owner of the tenant's fleet answers.
+//! HTTP API of the fleet: heartbeats, the agent inventory, tags and remote configurations. Requests are
+//! forwarded to the leader of the tenant's inventory.
 
 use std::collections::BTreeMap;
 
@@ -112,7 +113,8 @@ async fn tag(
     ask(ingest, tenant, Request::Tag(name, pairs(&params, "tag")?)).await
 }
 
-/// Only the agents can check the text fully: what it may set depends on their own files and versions.
+/// Only the agents can validate the configuration fully: what it may set depends on their own files and
+/// versions.
 async fn set_config(
     ingest: State<Ingest>,
     tenant: Tenant,

@@ -1,4 +1,5 @@
-//! How late samples arrive, by tenant. Rules wait that long, so that they see what they are about.
+//! Tracks how late samples arrive, by tenant. Rules wait this long before they evaluate, so that they see all
+//! samples.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -12,16 +13,17 @@ use saturn_model::TenantId;
 
 use super::intake::Batches;
 
-/// The longest that rules wait, in seconds.
+/// Maximum time that rules wait, in seconds.
 const WAIT_SECONDS_MAX: usize = 30;
-/// The wait for tenants of whom nothing is known yet.
+/// The wait for tenants without recent writes.
 const WAIT_MS_UNKNOWN: i64 = 3_000;
-/// A request with older samples tells of the past: nobody waits for it.
+/// A request with older samples is a backfill, which rules do not wait for.
 const HISTORY_MS: i64 = 600_000;
-/// Requests count for one to two such times.
+/// A request is counted for one to two of these periods.
 const COUNTED_FOR: Duration = Duration::from_secs(300);
 
-/// Requests by the age of their oldest sample, in whole seconds. The last count is of all that are older.
+/// A histogram of requests by the age of their oldest sample, in whole seconds. The last bucket includes all
+/// older ones.
 pub(crate) type Counts = [u32; WAIT_SECONDS_MAX];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -29,9 +31,9 @@ struct TenantLabel {
     tenant: String,
 }
 
-/// See the module's description.
+/// The ingestion delays that this node has observed.
 pub(crate) struct Delays {
-    /// Of the current time and the one before.
+    /// The start of the current period, and the histograms of the current and the previous period.
     counted: Mutex<(Instant, [HashMap<TenantId, Counts>; 2])>,
     late: Family<TenantLabel, Counter>,
 }
@@ -44,7 +46,7 @@ impl Delays {
         Self { counted: Mutex::new((Instant::now(), Default::default())), late }
     }
 
-    /// A request has arrived.
+    /// Records the delay of a write request.
     pub(super) fn count(&self, tenant: &TenantId, batches: &Batches, now_ms: i64) {
         let Some(oldest) = batches.oldest() else { return };
         let age_ms = now_ms.saturating_sub(oldest.0);
@@ -70,7 +72,7 @@ impl Delays {
         counts[seconds.min(WAIT_SECONDS_MAX - 1)] += 1;
     }
 
-    /// What is known of some tenants, each as far as there is anything.
+    /// The histograms of those tenants that have recent writes.
     pub(crate) fn of(&self, tenants: &[TenantId]) -> HashMap<TenantId, Counts> {
         let counted = self.counted.lock();
         let mut found = HashMap::new();
@@ -83,14 +85,14 @@ impl Delays {
     }
 }
 
-/// Adds what another node has counted.
+/// Adds one histogram to another.
 pub(crate) fn add(counts: &mut Counts, more: &Counts) {
     for (count, more) in counts.iter_mut().zip(more) {
         *count = count.saturating_add(*more);
     }
 }
 
-/// How long to wait so that 99 of 100 requests have arrived.
+/// The wait that covers 99% of the requests.
 pub(crate) fn wait_ms(counts: &Counts) -> i64 {
     let all: u64 = counts.iter().map(|count| u64::from(*count)).sum();
     if all == 0 {
@@ -104,7 +106,7 @@ pub(crate) fn wait_ms(counts: &Counts) -> i64 {
     (seconds.unwrap_or(0) as i64 + 1) * 1000
 }
 
-/// How many of 100 requests arrive too late for rules.
+/// The percentage of requests that arrive too late for rules.
 pub(crate) fn late_percent(counts: &Counts) -> f64 {
     let all: u64 = counts.iter().map(|count| u64::from(*count)).sum();
     f64::from(counts[WAIT_SECONDS_MAX - 1]) * 100.0 / all.max(1) as f64

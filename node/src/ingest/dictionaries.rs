@@ -1,4 +1,5 @@
-//! The dictionaries of agents that send rows. One that is forgotten costs its agent a second request.
+//! Cache of the series dictionaries that agents use in the compact protocol. An evicted dictionary costs its
+//! agent a second request.
 
 use std::sync::Arc;
 
@@ -6,6 +7,7 @@ use parking_lot::Mutex;
 use saturn_model::{Cache, TenantId};
 use saturn_proto::rounds::{Dictionary, KnownDictionaries};
 
+/// The cached dictionaries, by tenant and id.
 pub(crate) struct Dictionaries(Mutex<Cache<(TenantId, u128), Arc<Dictionary>>>);
 
 impl Dictionaries {
@@ -14,7 +16,7 @@ impl Dictionaries {
     }
 }
 
-/// No tenant can use those of another.
+/// The view of one tenant, which cannot use the dictionaries of another.
 pub(super) struct OfTenant<'a>(pub(super) &'a Dictionaries, pub(super) &'a TenantId);
 
 impl KnownDictionaries for OfTenant<'_> {

@@ -1,10 +1,11 @@
-//! Lets in as many writes as the cores can work on. Others wait in a line that tenants share fairly, or are refused before their
-//! body is read.
+//! Admission control for writes. As many requests run as there are cores; the others wait in a fair queue, or
+//! are rejected before their body is read.
 //!
-//! Each core has one place. A second one would only let writes wait where tenants do not take turns.
+//! There is one permit per core. More permits would only move the waiting to a place where tenants do not
+//! take turns.
 //!
-//! A write leaves its place when it only waits for disks and other nodes. While the line never is empty, it is as long as what the
-//! node serves in a moment: nobody waits for long.
+//! A write returns its permit once it only waits for disks and other nodes. Under sustained load, the queue
+//! is limited to the number of requests that the node serves in [`WAIT_MAX`], which bounds the latency.
 
 use std::num::NonZero;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,18 +15,18 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use saturn_query_frontend::{Line, LineIsFull, Place, Standing};
 
-/// How long a write waits, at most, in a line that never is empty.
+/// Maximum time that a write waits in the queue under sustained load.
 const WAIT_MAX: Duration = Duration::from_millis(100);
-/// Writes that may wait for each core: always, and after a moment without a line.
+/// Bounds of the queue length per core. The maximum applies while the node is not under sustained load.
 const QUEUE_MIN: usize = 16;
 const QUEUE_MAX: usize = 1024;
 
-/// See the module's description.
+/// Limits the number of running and queued writes.
 pub(crate) struct Gate {
     line: Line,
     cores: usize,
     queue_max: Gauge,
-    /// Moments since the last one in which the line never was empty.
+    /// The number of periods of [`WAIT_MAX`] since the last one in which the queue was never empty.
     calm: AtomicU32,
 }
 
@@ -40,22 +41,23 @@ impl Gate {
         Self { line: Line::new((cores, cores * QUEUE_MAX), running), cores, queue_max, calm: u32::MAX.into() }
     }
 
-    /// Whether a write may wait for a place.
+    /// Checks whether a write could be queued.
     pub(crate) fn check(&self, standing: &Standing) -> Result<(), LineIsFull> {
         self.line.check(standing)
     }
 
-    /// Whether writes had to wait all the time, a moment ago.
+    /// Whether the queue was never empty in the last period.
     pub(crate) fn is_busy(&self) -> bool {
         self.calm.load(Ordering::Relaxed) == 0
     }
 
-    /// At how many times real time agents may send their backlogs: slowly for a minute after the node was busy.
+    /// The multiple of real time at which agents may replay their backlogs. It stays low for a minute after
+    /// the node was busy.
     pub(crate) fn replay_rate(&self) -> u32 {
         if WAIT_MAX * self.calm.load(Ordering::Relaxed) < Duration::from_mins(1) { 2 } else { 10 }
     }
 
-    /// Stands in the line from now on, and waits for a place.
+    /// Queues the write immediately, and returns a future for its permit.
     pub(crate) fn place(
         &self,
         standing: Standing,
@@ -63,7 +65,7 @@ impl Gate {
         self.line.place(standing)
     }
 
-    /// Adjusts the length of the line, for ever.
+    /// Adapts the queue length to the throughput. Never returns.
     pub(crate) async fn follow(&self) {
         loop {
             let served = self.line.take_pace().unwrap_or(usize::MAX);

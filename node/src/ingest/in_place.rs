@@ -1,4 +1,5 @@
-//! Remote-write whose series are stored as they are. That is most of all samples, so nothing of the request is copied.
+//! Zero-copy decoding of remote-write requests whose series are stored unchanged. Most samples take this
+//! path.
 
 use std::collections::HashSet;
 
@@ -11,7 +12,7 @@ use saturn_replication::LabelSource;
 
 use super::intake::{Batches, Intake, Series};
 
-/// What a body is.
+/// The remote-write version of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Protocol {
     /// Remote-write 1.0.
@@ -21,7 +22,8 @@ pub(super) enum Protocol {
 }
 
 impl Protocol {
-    /// That of a request, if the tenant's settings change nothing of it.
+    /// The version of a request, or `None` if it is another format or the tenant's settings would change its
+    /// series.
     pub(super) fn of(format: &Format, settings: &Settings, request: &[u8]) -> Option<Self> {
         let protocol = match format {
             Format::RemoteWrite => Self::One,
@@ -35,14 +37,14 @@ impl Protocol {
     }
 }
 
-/// Finds the labels of a request's series again in its bytes when a replica wants them.
+/// Finds the labels of a series in the request's bytes when a replica asks for them.
 pub(super) struct RequestLabels {
     request: Vec<u8>,
-    /// Of a request of 2.0.
+    /// The symbol table of a remote-write 2.0 request.
     symbols: Option<Symbols>,
-    /// Where each series lies of which something is stored.
+    /// The byte range of each accepted series.
     ranges: Vec<(u32, u32)>,
-    /// Holds the request.
+    /// The memory reservation of the request.
     _memory: TakenMemory,
 }
 
@@ -64,8 +66,8 @@ impl LabelSource for RequestLabels {
     }
 }
 
-/// Gives every series of the request to the intake. `memory` holds the request for as long as any replica may ask for
-/// labels.
+/// Adds every series of the request to the builder. `memory` accounts for the request for as long as a
+/// replica may ask for labels.
 pub(super) fn decode(
     protocol: Protocol,
     request: Vec<u8>,
@@ -125,7 +127,7 @@ fn decode_2(
                 return Ok(());
             }
         };
-        // All series of a metric say the same.
+        // All series of a metric carry the same metadata.
         if let Some(metadata) = metadata.filter(|metadata| described.insert(*metadata)) {
             intake.add_metadata(metadata.to_model());
         }
@@ -161,14 +163,14 @@ impl Series for TimeSeries<'_> {
     }
 }
 
-/// A series of 2.0 with its labels.
+/// A remote-write 2.0 series with its labels resolved.
 struct Resolved<'a> {
     series: TimeSeries2<'a>,
     labels: &'a [(&'a str, &'a str)],
 }
 
 impl Series for Resolved<'_> {
-    /// Numbers of symbols mean something else in each request.
+    /// Symbol numbers differ from request to request.
     fn label_bytes(&self) -> Option<&[u8]> {
         None
     }
@@ -206,7 +208,7 @@ mod tests {
 
     const NOW: i64 = 1_700_000_000_000;
 
-    /// One whose series go to so many of a cluster's shards.
+    /// A tenant that writes to `shards` of the cluster's `of` shards.
     fn tenant(name: &str, shards: u16, of: u16) -> Tenant {
         let id = TenantId::new(name).expect("valid");
         let written = Subset::of(&id, shards, of);
@@ -222,7 +224,7 @@ mod tests {
         Sample { timestamp: TimestampMs(timestamp), value }
     }
 
-    /// A request of 1.0, cut.
+    /// A remote-write 1.0 request, split into batches.
     struct Split {
         shards: Vec<ShardWrite>,
         labels: RequestLabels,
@@ -244,7 +246,7 @@ mod tests {
         split_over(0, series)
     }
 
-    /// Over so many of 64 shards.
+    /// Splits a request for a tenant that uses `shards` of 64 shards.
     fn split_over(shards: u16, series: &[SeriesParts<'_>]) -> Split {
         let mut request = Vec::new();
         for (labels, samples) in series {
@@ -407,13 +409,13 @@ mod tests {
         assert_eq!(fingerprints(&tenants[0], NOW), (first.clone(), rejects));
         let (theirs, _) = fingerprints(&tenants[1], NOW);
         assert!(theirs.iter().all(|fingerprint| !first.contains(fingerprint)));
-        // A reject names a series that is known, too.
+        // A rejection also names a cached series.
         let (stored, rejects) = fingerprints(&tenants[0], NOW + 1_000_000_000);
         assert_eq!((stored.len(), rejects.len()), (0, 5));
         assert!(rejects[0].contains("n=\"1\"") && rejects[0].contains("out of range"), "{rejects:?}");
     }
 
-    /// A request of 2.0 with so many equal series.
+    /// A remote-write 2.0 request with `series` equal series.
     fn request_2(symbols: &[&str], refs: &[u8], series: usize) -> Vec<u8> {
         let put = |out: &mut Vec<u8>, field: u8, bytes: &[u8]| {
             out.push(field << 3 | 2);

@@ -1,11 +1,13 @@
-//! The way of samples through the node, whatever their protocol: checked, cut into one batch per shard, and written to
-//! the quorum of each.
+//! Validates the series of a request in any protocol, splits them into one batch per shard, and writes each
+//! batch to a quorum.
 //!
-//! A decoder gives one [`Series`] after the other to [`Intake::add`]. If a series was sent before, its label bytes lead to its
-//! fingerprint in a cache. Otherwise the labels are checked, encoded canonically into a scratch string, and hashed.
-//! The samples join the batch of the series' shard. Labels are not copied: if a replica does not know a fingerprint,
-//! it asks for the labels, and the decoder finds them in the request again ([`LabelSource`]). Invalid series and
-//! samples are left out and named in the answer; the rest is stored.
+//! A decoder passes one [`DecodedSeries`] at a time to [`BatchBuilder::add`]. The fingerprint of a known
+//! series comes from a cache, keyed by its label bytes. Otherwise the labels are validated, encoded
+//! canonically into a scratch string, and hashed. The samples are appended to the batch of the series' shard.
+//!
+//! Labels are not copied. If a replica does not know a fingerprint, it asks for the labels, and the decoder
+//! finds them in the request again ([`LabelSource`]). Invalid series and samples are skipped and named in the
+//! response; the rest is stored.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -24,26 +26,26 @@ use saturn_replication::{LabelSource, RefusedNewSeries, ShardWrite, Tenant, Writ
 use saturn_ring::{Subset, Tenants};
 use serde::{Deserialize, Serialize};
 
-/// How many rejected series an answer names.
+/// Maximum number of rejected series that a response names.
 const REJECTS_NAMED_MAX: usize = 10;
-/// Bytes of a series with one sample in a request, roughly.
+/// Approximate size of a series with one sample in a request.
 const SERIES_BYTES: usize = 200;
 
-/// A fingerprint is forgotten after one to two such times without use.
+/// An unused fingerprint is evicted after one to two of these periods.
 const FINGERPRINT_UNUSED_FOR: Duration = Duration::from_secs(300);
 
-/// A series as its decoder finds it in a request.
+/// A series in a request, as its decoder presents it.
 pub(crate) trait Series {
-    /// Bytes that are equal only if all labels are, if there are such.
+    /// Bytes that identify the label set, if the protocol has such.
     fn label_bytes(&self) -> Option<&[u8]>;
 
     /// Collects the labels, sorted by name.
     fn labels_into<'a>(&'a self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<(), WireError>;
 
-    /// Calls `visit` with each sample; reports what else the series carries.
+    /// Calls `visit` with each float sample, and returns the counts of the series' other contents.
     fn walk_samples(&self, visit: impl FnMut(Sample)) -> Result<SeriesContents, WireError>;
 
-    /// Calls `visit` with each native histogram, or with what is wrong with it.
+    /// Calls `visit` with each native histogram, or with its validation error.
     fn walk_histograms(
         &self,
         visit: impl FnMut(TimestampMs, Result<Histogram, InvalidHistogram>),
@@ -53,27 +55,27 @@ pub(crate) trait Series {
     fn walk_exemplars(&self, visit: impl FnMut(Option<Exemplar>)) -> Result<(), WireError>;
 }
 
-/// What became of a request.
+/// The outcome of a write request.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Written {
     /// Samples that are durable on a quorum.
     pub(crate) samples: usize,
-    /// Of them, those that are native histograms.
+    /// The number of those samples that are native histograms.
     pub(crate) histograms: usize,
     /// Exemplars that are durable on a quorum.
     pub(crate) exemplars: usize,
     /// Metadata that is durable on a quorum.
     pub(crate) metadata: usize,
-    /// What was left out.
+    /// The rejected samples.
     pub(crate) rejects: Rejects,
     /// Invalid exemplars and metadata that were dropped. As in Prometheus, they do not make a request invalid.
     pub(crate) refused_notes: usize,
-    /// Samples that were left out on purpose: by a relabel rule, or as those of a standby.
+    /// Samples that were dropped on purpose: by a relabel rule, or because they came from an HA standby.
     pub(crate) dropped: usize,
 }
 
 impl Written {
-    /// Adds what became of another part of the request.
+    /// Adds the outcome of another part of the request.
     pub(crate) fn join(&mut self, other: Self) {
         self.samples += other.samples;
         self.histograms += other.histograms;
@@ -82,7 +84,7 @@ impl Written {
         self.rejects.add_several(other.rejects.samples, &other.rejects.texts);
     }
 
-    /// Removes the new series that the replicas refused.
+    /// Accounts for new series that the replicas rejected.
     fn refuse(&mut self, refused: &RefusedNewSeries) {
         let RefusedNewSeries { series, samples, example, reason, limit } = refused;
         self.samples = self.samples.saturating_sub(*samples);
@@ -95,32 +97,33 @@ impl Written {
     }
 }
 
-/// The invalid parts of a request: the first few with their names, the others as a count.
+/// The invalid parts of a request: messages for the first few, and counts of all.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Rejects {
     pub(crate) samples: usize,
     pub(crate) series: usize,
     pub(crate) texts: Vec<String>,
-    /// How many series the texts are about.
+    /// The number of series that the messages cover.
     named: usize,
 }
 
-/// What is remembered of requests.
+/// Cache of the fingerprints of recently written series.
 #[derive(Debug)]
 pub(crate) struct KnownSeries {
     fingerprints_max: usize,
-    /// Fingerprints of series that pass their tenants' limits, and the limits that they were checked against.
+    /// The tenant settings that the cached series were validated against, and their fingerprints.
     fingerprints: Mutex<(Arc<Tenants>, Arc<FingerprintCache>)>,
 }
 
 impl KnownSeries {
-    /// Caches so many fingerprints. Those of other series are computed for each request, which only costs CPU.
+    /// Creates a cache for `fingerprints_max` series. Other fingerprints are computed for each request, which
+    /// costs only CPU time.
     pub(crate) fn new(fingerprints_max: usize) -> Self {
         let none = (Arc::default(), Arc::new(FingerprintCache::new(fingerprints_max)));
         Self { fingerprints_max, fingerprints: Mutex::new(none) }
     }
 
-    /// The fingerprints of series that are known to pass the current limits.
+    /// The fingerprints of the series that are known to be within the current limits.
     pub(crate) fn fingerprints(&self, now: &Arc<Tenants>) -> Arc<FingerprintCache> {
         let mut known = self.fingerprints.lock();
         if !Arc::ptr_eq(&known.0, now) {
@@ -129,7 +132,7 @@ impl KnownSeries {
         Arc::clone(&known.1)
     }
 
-    /// Forgets the fingerprints of series that are not sent any more, for ever.
+    /// Evicts the fingerprints of series that are no longer written. Never returns.
     pub(crate) async fn forget_unused(&self) {
         loop {
             tokio::time::sleep(FINGERPRINT_UNUSED_FOR).await;
@@ -139,20 +142,20 @@ impl KnownSeries {
     }
 }
 
-/// One request, as far as its decoder has come.
+/// Builds the shard batches of one request.
 pub(crate) struct Intake<'a> {
     tenant: &'a TenantId,
     limits: &'a Limits,
     fingerprints: RequestFingerprints<'a>,
     shards: &'a Subset,
-    /// Series of a shard that the request may have, to make room for.
+    /// The expected number of series per shard, for preallocation.
     series_of_shard: usize,
-    /// The times that samples may have.
+    /// The accepted range of timestamps.
     timestamps: RangeInclusive<i64>,
-    /// Per shard the index of its write in `writes`.
+    /// The index in `writes` of each shard.
     write_of_shard: Vec<Option<usize>>,
     writes: Vec<(ShardBatch, Vec<u32>)>,
-    /// How many series have something to be stored.
+    /// The number of accepted series.
     series: u32,
     /// Bytes of all labels that were hashed.
     label_bytes: usize,
@@ -160,7 +163,7 @@ pub(crate) struct Intake<'a> {
     encoded: String,
 }
 
-/// What is left of a request once it is decoded: one batch per shard, and what was left out.
+/// A decoded request: one batch per shard, and the rejections so far.
 pub(crate) struct Batches {
     pub(crate) shards: Vec<ShardWrite>,
     pub(crate) written: Written,
@@ -179,16 +182,17 @@ impl Batches {
         earliest.min().copied().map(TimestampMs)
     }
 
-    /// How many samples are from before a time.
+    /// The number of samples before a time.
     pub(crate) fn older_than(&self, time_ms: i64) -> usize {
         let timestamps = self.shards.iter().flat_map(|write| &write.batch.timestamps);
         timestamps.filter(|timestamp| **timestamp < time_ms).count()
     }
 
-    /// Writes to the quorum of each shard. `labels` finds the series by their numbers, in the order in which
-    /// [`Intake::add`] took them. Returns what was written, and the new series that a limit refused.
+    /// Writes each batch to the quorum of its shard. `labels` finds the series by their numbers, in the order
+    /// in which [`BatchBuilder::add`] accepted them. Also returns the new series that a limit rejected.
     ///
     /// # Errors
+    ///
     /// If a shard has no quorum.
     pub(crate) async fn write(
         mut self,
@@ -204,18 +208,19 @@ impl Batches {
     }
 }
 
-/// The current series. It joins the batch of its shard with its first valid sample, histogram or exemplar.
+/// The current series. It is added to the batch of its shard with its first valid sample, histogram or
+/// exemplar.
 struct Admitted<'a> {
     batch: &'a mut ShardBatch,
     members: &'a mut Vec<u32>,
     fingerprint: Fingerprint,
-    /// Of the series in the request.
+    /// The number of the series in the request.
     index: u32,
     started: bool,
 }
 
 impl Admitted<'_> {
-    /// The batch, with the series as its last.
+    /// Returns the batch, after adding the series to it if necessary.
     fn batch(&mut self) -> &mut ShardBatch {
         if !self.started {
             self.started = true;
@@ -227,7 +232,7 @@ impl Admitted<'_> {
 }
 
 impl<'a> Intake<'a> {
-    /// For a request of so many bytes.
+    /// Creates a builder for a request of `request_bytes` bytes.
     pub(crate) fn new(
         tenant: &'a Tenant,
         known: &'a TenantFingerprints,
@@ -251,17 +256,19 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Everything that was added.
+    /// Returns the batches.
     pub(crate) fn finish(self) -> Batches {
         self.fingerprints.finish();
         let into_write = |(batch, series)| ShardWrite { batch: Arc::new(batch), series };
         Batches { shards: self.writes.into_iter().map(into_write).collect(), written: self.written }
     }
 
-    /// Takes the valid part of a series, and returns whether there is any: then a replica may ask for its labels.
+    /// Adds the valid part of a series, and returns whether there is any. If so, a replica may ask for its
+    /// labels.
     ///
     /// # Errors
-    /// If the request is malformed, or too large for its bytes.
+    ///
+    /// If the request is malformed, or its labels exceed the size limit.
     pub(crate) fn add(&mut self, series: &impl Series) -> Result<bool, WireError> {
         let key = series.label_bytes().map(|bytes| self.fingerprints.key(bytes));
         if let Some(fingerprint) = key.and_then(|key| self.fingerprints.get(key)) {
@@ -348,7 +355,7 @@ impl<'a> Intake<'a> {
         for (name, value) in labels.iter().filter(|(_, value)| !value.is_empty()) {
             append_label_pair(&mut self.encoded, name, value);
         }
-        // Where series refer to texts by number, a small request can have endless labels.
+        // With a symbol table, a small request can expand to an unbounded amount of labels.
         self.label_bytes += self.encoded.len();
         let (bytes, bytes_max) = (self.label_bytes, self.limits.write_decoded_bytes_max);
         if bytes > bytes_max {
@@ -361,7 +368,7 @@ impl<'a> Intake<'a> {
         Ok(Fingerprint::of(self.tenant, &self.encoded))
     }
 
-    /// Adds what the request says about a metric to the batch of its shard.
+    /// Adds the metadata of a metric to the batch of its shard.
     pub(crate) fn add_metadata(&mut self, metadata: MetricMetadata) {
         let text_max = self.limits.label_value_bytes_max;
         let texts = [&metadata.metric, &metadata.help, &metadata.unit];
@@ -426,20 +433,20 @@ impl<'a> Intake<'a> {
         self.written.rejects.add(samples, || format!("{}: {reason}", name_series(labels)));
     }
 
-    /// Leaves a series out whose labels cannot be read. `at`: its place in the request.
+    /// Rejects a series whose labels cannot be read. `at` is its index in the request.
     pub(crate) fn reject_unread(&mut self, at: usize, samples: usize, reason: &str) {
         self.written.rejects.add(samples, || format!("series {at} of the request: {reason}"));
     }
 }
 
-/// The times that samples may have.
+/// The accepted range of timestamps.
 pub(crate) fn allowed_times(limits: &Limits, latest_ms: i64) -> RangeInclusive<i64> {
     let [past_ms, future_ms] =
         [limits.past_max, limits.future_max].map(|time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
     latest_ms.saturating_sub(past_ms).max(0)..=latest_ms.saturating_add(future_ms)
 }
 
-/// The labels of a series, valid or not, shortened.
+/// Formats the labels of a series, valid or not, for an error message.
 fn name_series(labels: &[(&str, &str)]) -> String {
     let pairs: Vec<String> =
         labels.iter().take(20).map(|(name, value)| format!("{name}={value:?}")).collect();
@@ -453,7 +460,7 @@ fn name_series(labels: &[(&str, &str)]) -> String {
 }
 
 impl Rejects {
-    /// Adds samples that each count as a series, with the texts of some.
+    /// Adds samples that each count as a series, with messages for some of them.
     pub(crate) fn add_several(&mut self, samples: usize, texts: &[String]) {
         let named = texts.len().min(REJECTS_NAMED_MAX.saturating_sub(self.texts.len()));
         self.texts.extend_from_slice(&texts[..named]);
@@ -471,7 +478,7 @@ impl Rejects {
         }
     }
 
-    /// The body of a 400 answer.
+    /// The body of the 400 response.
     pub(crate) fn describe(&self) -> String {
         let mut text = format!("{} samples of {} series were rejected:\n", self.samples, self.series);
         for reject in &self.texts {

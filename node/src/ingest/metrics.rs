@@ -1,4 +1,4 @@
-//! What the node counts of write requests.
+//! Metrics of the write path.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::ingest::intake::Written;
 
-/// How a write request ended.
+/// The outcome of a write request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum WriteOutcome {
     Stored,
@@ -21,9 +21,9 @@ pub(crate) enum WriteOutcome {
     Unavailable,
     /// The tenant or its key is over a limit.
     OverLimit,
-    /// The client hung up before the answer.
+    /// The client disconnected before the response.
     Abandoned,
-    /// Rows of an agent, which sends them again with their dictionaries.
+    /// The request used unknown dictionaries, and the agent sends it again with them.
     UnknownDictionary,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct WriteMetrics {
     written_samples: Counter,
     rejected_samples: Counter,
     dropped_samples: Counter,
-    /// Texts, events and missing values.
+    /// Strings, events and missing values.
     pub(super) ignored_values: Counter,
     pub(super) ha_failovers: Counter,
     pub(super) lost_datagrams: Counter,
@@ -66,7 +66,7 @@ pub(crate) struct WriteMetrics {
     sample_age_seconds: Histogram,
 }
 
-/// A write request that is being handled. It is counted as abandoned if this is dropped before its end.
+/// Times a write request. The request counts as abandoned if the timer is dropped before `end`.
 pub(crate) struct Counting<'a> {
     metrics: &'a WriteMetrics,
     arrived: Instant,
@@ -74,7 +74,7 @@ pub(crate) struct Counting<'a> {
 }
 
 impl Counting<'_> {
-    /// The request ended so.
+    /// Records the outcome.
     pub(crate) fn end(mut self, outcome: WriteOutcome) {
         self.outcome = outcome;
     }
@@ -165,7 +165,7 @@ impl WriteMetrics {
         metrics
     }
 
-    /// A write request has arrived.
+    /// Starts to time a write request.
     pub(crate) fn begin(&self) -> Counting<'_> {
         Counting { metrics: self, arrived: Instant::now(), outcome: WriteOutcome::Abandoned }
     }

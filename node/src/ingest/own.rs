@@ -1,4 +1,4 @@
-//! Samples that the node makes itself: results of rules, test samples (`canary.rs`), and who sent and asked how much (`usage.rs`).
+//! Internal writes: samples that the node produces itself, such as rule results, usage and canary samples.
 
 pub(crate) mod canary;
 pub(crate) mod usage;
@@ -15,7 +15,7 @@ use super::Ingest;
 use super::intake::{Intake, Series};
 use crate::life::Serving;
 
-/// Bytes of a sample in a request of a client, roughly.
+/// Approximate size of a sample in a client's request.
 const SAMPLE_BYTES: usize = 200;
 
 impl Series for VectorSample {
@@ -61,10 +61,11 @@ impl LabelSource for OwnLabels {
     }
 }
 
-/// Stores samples, each of another series. What is valid is stored, whatever the rest is.
+/// Stores samples, each of a different series. Valid samples are stored even if others are rejected.
 ///
 /// # Errors
-/// Why some of them were refused.
+///
+/// If a sample was rejected, or a shard has no quorum.
 pub(crate) async fn write(
     ingest: &Ingest,
     serving: &Serving,
@@ -73,7 +74,7 @@ pub(crate) async fn write(
 ) -> Result<(), String> {
     let _under_way = serving.cluster.client_write();
     let (batches, labels) = {
-        // The order matters: cached series must not be judged by older limits.
+        // The order matters: the cache must not be newer than the limits that validate new series.
         let known = ingest.known.fingerprints(&serving.coordinator.tenants());
         let tenant = serving.coordinator.tenant(tenant);
         let latest_ms = ingest.clock.latest_ms();

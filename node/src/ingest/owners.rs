@@ -1,6 +1,7 @@
-//! What one node must decide for all, because senders reach any of them: the totals of deltas (`deltas.rs`, `total.rs`), which replica of an HA pair
-//! counts (`pairs.rs`, `election.rs`), and the agents of a tenant (`fleet.rs`, `inventory.rs`, `rollout.rs`).
-//! That node is the leader of a shard's Raft group, so there is at most one that a majority confirms.
+//! Ingestion state that one node must hold for the whole cluster, because clients write to any node: the
+//! running totals of deltas, and the elected replica of each HA pair.
+//!
+//! That node is the leader of a shard's Raft group, so a majority confirms at most one.
 
 pub(super) mod deltas;
 mod election;
@@ -20,7 +21,7 @@ use self::known::Owners;
 use super::Ingest;
 use super::store::{Refused, Store};
 
-/// What these questions begin with. They are postcard; all others between nodes are JSON.
+/// The prefix of these requests. They are encoded with postcard; all other service requests are JSON.
 pub(crate) const MARK: &[u8] = b"ingest 1\n";
 
 #[derive(Serialize, Deserialize)]
@@ -31,7 +32,7 @@ enum Question {
     Fleet(String),
 }
 
-/// Asks the owner of a key. A question may arrive twice.
+/// Sends a request to the leader of the shard of `key`. A request may be delivered twice.
 async fn ask<A: DeserializeOwned>(
     store: &Store,
     key: Fingerprint,
@@ -44,7 +45,7 @@ async fn ask<A: DeserializeOwned>(
     postcard::from_bytes(&answer.map_err(Refused::unavailable)?).map_err(Refused::unavailable)
 }
 
-/// Answers as the leader of a shard.
+/// Handles a request as the leader of a shard.
 pub(crate) async fn answer(
     ingest: &Ingest,
     shard: Option<ShardId>,

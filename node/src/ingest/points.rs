@@ -1,4 +1,5 @@
-//! The way of decoded points: those of standbys go, relabel rules change the others, deltas become totals, and all is stored.
+//! The pipeline for decoded points: HA deduplication, relabeling, conversion of deltas to totals, and the
+//! write.
 
 use std::sync::Arc;
 
@@ -11,15 +12,16 @@ use super::owners::deltas::{self, Sender};
 use super::owners::pairs::{self, Verdicts};
 use super::store::{Refused, Store};
 
-/// Of the labels that begin with `__`, these stay after relabel rules.
+/// The labels that start with `__` and are kept after relabeling.
 const KEPT_LABELS: [&str; 3] = ["__name__", "__type__", "__unit__"];
 
-/// Stores points. After an error that may be repeated with the same ones.
+/// Stores points. After an error, the call may be repeated with the same points.
 pub(super) async fn write(store: &Store, sent: &Arc<Points>, sender: Sender) -> Result<Written, Refused> {
     let verdicts = pairs::judge(store, sent).await?;
     let is_unchanged = verdicts.is_empty() && sent.settings.metric_relabel_configs.is_empty();
     let points = if is_unchanged { Arc::clone(sent) } else { Arc::new(changed(store, sent, &verdicts)?) };
-    // The intake refuses the other deltas, and says why. A total with a wrong time would hold up all later ones.
+    // The batch builder rejects the other deltas with a reason. A total with a wrong timestamp would block
+    // all later deltas.
     let times = allowed_times(&store.tenant.limits, store.ingest.clock.latest_ms());
     let is_delta = |point: &Point| matches!(point.kind, Kind::Delta(_)) && times.contains(&point.time_ms);
     let mut written = store.write_points(&points, |point| !is_delta(point)).await?;
@@ -31,7 +33,7 @@ pub(super) async fn write(store: &Store, sent: &Arc<Points>, sender: Sender) -> 
     Ok(written)
 }
 
-/// The points that stay, with their new labels.
+/// The points that remain after deduplication and relabeling, with their new labels.
 fn changed(store: &Store, sent: &Points, verdicts: &Verdicts<'_>) -> Result<Points, Refused> {
     let (rules, pairs) = (&sent.settings.metric_relabel_configs, &sent.settings.ha_pairs);
     let mut points = store.room(sent.bytes() + store.tenant.limits.write_decoded_bytes_max);

@@ -1,4 +1,5 @@
-//! Where senders push to. Each page reads its protocol's headers, and answers as that protocol's senders expect it.
+//! HTTP handlers of the write protocols. Each handler interprets its protocol's headers and responds as that
+//! protocol's clients expect.
 
 mod collectd;
 mod datadog;
@@ -15,7 +16,7 @@ use saturn_proto::senders::GRPC_EXPORT_PATH;
 
 use super::Ingest;
 
-/// The same answer at the paths of several other systems, so that their senders need only a new host.
+/// Serves one handler at the paths of several other systems, so that their clients need only a new host name.
 fn at<S: Clone + Send + Sync + 'static>(paths: &[&str], answer: &MethodRouter<S>) -> Router<S> {
     paths.iter().fold(Router::new(), |router, path| router.route(path, answer.clone()))
 }
@@ -46,11 +47,11 @@ pub(crate) fn otlp_routes() -> Router<Ingest> {
     .route(GRPC_EXPORT_PATH, post(otlp::grpc))
 }
 
-/// What InfluxDB's clients ask before they write. The answers are the same for everybody.
+/// The endpoints that InfluxDB clients call before they write. They need no credentials.
 pub(crate) fn greetings() -> Router {
     at(&["/ping", "/influx/ping"], &get(influx::ping))
         .merge(at(&["/health", "/influx/health"], &get(influx::health)))
-        // `GET /query` is a page for browsers.
+        // `GET /query` is a page of the web UI.
         .route("/query", post(influx::query))
         .route("/influx/query", get(influx::query).post(influx::query))
 }

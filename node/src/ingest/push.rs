@@ -1,4 +1,5 @@
-//! A request with samples, of any protocol: what is too much is refused before it is read, and the rest is stored on other threads.
+//! A write request of any protocol. Rate limits and admission control apply before its body is read, and
+//! worker threads decode and store it.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -32,10 +33,10 @@ use crate::access::door::{BodyError, read_body};
 use crate::access::tenant::Tenant;
 use crate::quotas::{Bill, Good};
 
-/// Finds the message in a body, and how it is compressed.
+/// Extracts the message and its compression from a body.
 pub(super) type Framing = fn(Bytes, Encoding) -> Result<(Bytes, Encoding), Refused>;
 
-/// See the module's description.
+/// Extractor for a write request whose body has not been read yet.
 pub(super) struct Push {
     pub(super) ingest: Ingest,
     pub(super) parts: Parts,
@@ -63,7 +64,7 @@ impl FromRequest<Ingest> for Push {
 }
 
 impl Push {
-    /// In lower case; empty if there is none.
+    /// A header value in lower case, or an empty string.
     pub(super) fn header(&self, name: &str) -> String {
         String::from_utf8_lossy(self.parts.headers.get(name).map_or(b"", HeaderValue::as_bytes))
             .to_ascii_lowercase()
@@ -74,13 +75,14 @@ impl Push {
         self.header("content-type").split(';').next().unwrap_or_default().trim().to_owned()
     }
 
-    /// The values of a parameter in the address.
+    /// The values of a URL parameter.
     pub(super) fn parameters(&self, wanted: &str) -> Vec<String> {
         let pairs = form_urlencoded::parse(self.parts.uri.query().unwrap_or_default().as_bytes());
         pairs.filter(|(name, _)| name == wanted).map(|(_, value)| value.into_owned()).collect()
     }
 
-    /// Returns when all valid samples are durable on a quorum. `format` is what the protocol's page made of the headers.
+    /// Returns when all valid samples are durable on a quorum. `format` is the result of the protocol's
+    /// header checks.
     pub(super) async fn store(self, format: Result<Format, Refused>) -> Result<Written, Refused> {
         let metrics = Arc::clone(&self.ingest.metrics);
         let counting = metrics.begin();
@@ -122,13 +124,13 @@ impl Push {
             read_body(body, tenant.limits.write_body_bytes_max, &ingest.memory).await.map_err(refuse_body)?;
         let (message, place) = (framing(body, encoding)?, ingest.gate.place(standing));
         let (_caller, caller_is_gone) = oneshot::channel::<()>();
-        // A place is taken where the work is done: it must not be idle until a thread that reads requests has time.
+        // The worker acquires the permit, so that the permit is not idle until an HTTP thread is scheduled.
         let storing = async move {
             let place = tokio::select! {
                 place = place => place?,
                 _ = caller_is_gone => return Err(Refused::unavailable("the sender is gone")),
             };
-            // Whatever was begun comes first: a write takes long until it is in the log, and its sender waits.
+            // Let started writes continue first: their clients are waiting for the log.
             tokio::task::yield_now().await;
             let written = at_place(place, decode_and_write(&store, format, &extra, message, memory)).await?;
             store.charge(&bill, &written);
@@ -142,7 +144,7 @@ impl Push {
     }
 }
 
-/// Holds a place at the gate until the work begins to wait for others.
+/// Holds the admission permit until the work first waits.
 pub(super) async fn at_place<T>(place: Place, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     let begun = futures::poll!(&mut work);
@@ -163,7 +165,7 @@ async fn decode_and_write(
     let bytes_max = store.tenant.limits.write_decoded_bytes_max;
     let request = encoding.unpack(&body, bytes_max, &memory)?;
     drop(body);
-    // The batches take about half as much again.
+    // The batches take about half the size of the request.
     memory.grow(request.len() / 2).map_err(Refused::unavailable)?;
     if let Some(protocol) = Protocol::of(&format, &store.settings, &request).filter(|_| extra.is_empty()) {
         return store
@@ -190,7 +192,7 @@ async fn decode_and_write(
     points::write(store, &Arc::new(points), Sender::Only).await
 }
 
-/// A request over a limit is refused for good. After all other errors the sender should try again.
+/// A body over the size limit is a permanent error. The client should retry after all other errors.
 fn refuse_body(error: BodyError) -> Refused {
     match error {
         BodyError::TooLarge { .. } => Refused::new(
@@ -202,13 +204,14 @@ fn refuse_body(error: BodyError) -> Refused {
 }
 
 impl Refused {
-    /// The answer, with a body in the protocol's own form.
+    /// The error response, with a body in the protocol's own format.
     pub(super) fn with(&self, body: impl IntoResponse) -> Response {
         (self.status, self.wait_seconds.map(|seconds| [(RETRY_AFTER, seconds)]), body).into_response()
     }
 }
 
-/// For protocols whose errors are plain text. A request of which a part was left out gets a 400, though the rest is stored.
+/// The response of protocols with plain-text errors. A partly rejected request gets a 400, although the rest
+/// is stored.
 pub(super) fn plain_answer(answer: Result<Written, Refused>, success: StatusCode) -> Response {
     match answer {
         Ok(written) if written.rejects.series == 0 => success.into_response(),

@@ -1,4 +1,4 @@
-//! The ingest settings of tenants. The cluster has their texts; each node reads a text once.
+//! The ingest settings of tenants. The cluster stores them as YAML, and each node caches the parsed form.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use saturn_model::TenantId;
 use saturn_proto::senders::Settings;
 use saturn_ring::Tenants;
 
-/// All nodes hold the texts of all tenants.
+/// Size limit of one tenant's YAML, because every node holds that of all tenants.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
-/// Settings by their texts, and the state of the tenants that has these.
+/// Parsed settings by their YAML, for one version of the tenant settings.
 #[derive(Default)]
 pub(crate) struct KnownSettings(Mutex<(Arc<Tenants>, ByText)>);
 
@@ -32,7 +32,7 @@ pub(crate) fn parse(text: &str) -> Result<Settings, String> {
 }
 
 impl KnownSettings {
-    /// Fails only if a newer version has taken the text.
+    /// The settings of a tenant. Fails only if a newer version of Saturn stored them.
     pub(super) fn of(&self, tenants: &Arc<Tenants>, tenant: &TenantId) -> Result<Arc<Settings>, String> {
         let (mut known, text) = (self.0.lock(), tenants.ingest(Some(tenant)));
         if !Arc::ptr_eq(&known.0, tenants) {

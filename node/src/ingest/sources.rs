@@ -1,6 +1,7 @@
-//! Samples that come without a request: lines on sockets (`sockets.rs`, `listener.rs`) and records of Kafka (`kafka.rs`).
+//! Sources that are not HTTP requests: line protocols on sockets, and Kafka records.
 //!
-//! Nobody can be told to try again here. So a source tries again itself, and reads no more than it can hold meanwhile.
+//! There is no client that could be told to retry. A source therefore retries by itself, and meanwhile reads
+//! only as much as it can buffer.
 
 mod kafka;
 mod listener;
@@ -30,9 +31,9 @@ use crate::access::door::Door;
 use crate::config::sources::SourcesConfig;
 use crate::quotas::{Bill, Good};
 
-/// A source stores what it has gathered when that takes so much memory.
+/// A source writes its buffer when it reaches this size.
 const GATHERED_BYTES: usize = 4 << 20;
-/// The most that it may take, as the flush of a full StatsD listener does.
+/// Maximum size of the buffer, which the flush of a full StatsD listener can reach.
 const GATHERED_BYTES_MAX: usize = 512 << 20;
 const TRY_AGAIN: Duration = Duration::from_secs(1);
 const WARN_EVERY: Duration = Duration::from_secs(60);
@@ -44,7 +45,7 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
-    /// Opens them. Addresses for OTLP get the same door as the HTTP listener, and these routes.
+    /// Starts the sources. OTLP addresses serve the routes `otlp` within the limits of the HTTP listener.
     pub(crate) async fn start(
         config: &SourcesConfig,
         ingest: &Ingest,
@@ -84,14 +85,14 @@ impl Sources {
         Ok(Self { stopping, running })
     }
 
-    /// Returns when they have stored what they had read. They need the cluster until then.
+    /// Stops the sources, and waits until they have stored their buffers. They need the cluster until then.
     pub(crate) async fn stop(self) {
         self.stopping.send_replace(true);
         futures::future::join_all(self.running).await;
     }
 }
 
-/// What listeners and topics share.
+/// The state that socket listeners and Kafka consumers share.
 struct Source {
     ingest: Ingest,
     name: String,
@@ -109,7 +110,8 @@ impl Source {
         }
     }
 
-    /// Room for points of a tenant, once the node serves. What was read cannot be refused, so it has a limit of its own.
+    /// Waits until the node serves, and returns an empty buffer for a tenant. Data that was read cannot be
+    /// rejected, so the buffer has its own limit.
     async fn room(&self, tenant: &TenantId) -> Points {
         loop {
             if let Ok(store) = Store::new(&self.ingest, tenant) {
@@ -123,7 +125,7 @@ impl Source {
         }
     }
 
-    /// Returns when the points are durable, or refused for good.
+    /// Returns when the points are durable, or permanently rejected.
     async fn store(&self, tenant: &TenantId, points: Points, sender: Sender) {
         if points.iter().len() + points.refusals.count + points.refusals.ignored == 0 {
             return;
@@ -152,7 +154,7 @@ impl Source {
         }
     }
 
-    /// Takes turns with requests, so that a backlog does not starve them.
+    /// Waits in the same queue as requests, so that a backlog does not starve them.
     async fn try_to_store(
         &self,
         tenant: &TenantId,
@@ -176,7 +178,7 @@ impl Source {
     }
 }
 
-/// Notes that a datagram or a record is of no use as a whole.
+/// Records that a whole datagram or record is invalid.
 fn refuse(points: &mut Points, text: String) {
     points.refusals.count += 1;
     points.refusals.texts = vec![text];

@@ -1,6 +1,7 @@
-//! Stores samples of one tenant, and says in a sender's terms why it cannot.
+//! Writes the samples of one tenant, and defines the errors that clients receive.
 //!
-//! Senders decide by the status whether they try again. All of them repeat a 503, so that is the answer to whatever may pass.
+//! Clients decide by the status whether to retry. All of them retry a 503, so every temporary error has that
+//! status.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -22,15 +23,16 @@ use crate::api::error::{ApiError, some_seconds};
 use crate::life::Serving;
 use crate::quotas::Bill;
 
-/// A counter gets a sample 0 at its start time while it is younger than this. Writing that again changes nothing.
+/// A counter gets a zero sample at its start time while it is younger than this. Writing it again changes
+/// nothing.
 const JUST_STARTED_MS: i64 = 5 * 60_000;
 
-/// Why nothing of a request counts as stored.
+/// The reason why a whole write request failed.
 #[derive(Debug)]
 pub(super) struct Refused {
     pub(super) status: StatusCode,
     pub(super) text: String,
-    /// When to come back; `None`: not with this request.
+    /// The `Retry-After` value. `None` if the request must not be retried.
     pub(super) wait_seconds: Option<u64>,
     pub(super) outcome: WriteOutcome,
 }
@@ -83,7 +85,7 @@ impl From<DecodeError> for Refused {
     }
 }
 
-/// A node that serves, and the tenant that it writes for.
+/// Writes samples for one tenant on a serving node.
 pub(super) struct Store {
     pub(super) ingest: Ingest,
     pub(super) serving: Arc<Serving>,
@@ -99,7 +101,7 @@ impl Store {
         Ok(Self { ingest: ingest.clone(), tenant: serving.coordinator.tenant(tenant), serving, settings })
     }
 
-    /// Refuses a tenant or a key that is over its quota.
+    /// Rejects a tenant or API key that is over its rate or storage limit.
     pub(super) fn admit(&self, bill: &Bill) -> Result<(), Refused> {
         let quotas = &self.ingest.quotas;
         quotas.admit(bill).and_then(|()| quotas.check_stored(&self.tenant)).map_err(|error| {
@@ -115,13 +117,14 @@ impl Store {
         })
     }
 
-    /// Counts a request that was stored. Only now: a sender must not pay for what it has to repeat.
+    /// Charges a stored request to the rate limits. Failed requests are free, because the client must repeat
+    /// them.
     pub(super) fn charge(&self, bill: &Bill, written: &Written) {
         self.ingest.quotas.charge(bill, written.samples);
         self.ingest.metrics.count_samples(written);
     }
 
-    /// Room for points, from the node's memory.
+    /// An empty buffer for points, charged to the node's memory budget.
     pub(super) fn room(&self, bytes_max: usize) -> Points {
         Points::new(
             Arc::clone(&self.settings),
@@ -130,7 +133,8 @@ impl Store {
         )
     }
 
-    /// Writes what `fill` gives to the intake, about so many bytes, to the quorum of each shard.
+    /// Writes the series that `fill` adds to the builder to the quorum of each shard. `bytes` is their
+    /// approximate size.
     pub(super) async fn write<L: LabelSource>(
         &self,
         bytes: usize,
@@ -139,7 +143,7 @@ impl Store {
         let Self { ingest, serving, tenant, .. } = self;
         let _under_way = serving.cluster.client_write();
         let (batches, labels) = {
-            // The order matters: cached series must not be judged by older limits.
+            // The order matters: the cache must not be newer than the limits that validate new series.
             let known = ingest.known.fingerprints(&serving.coordinator.tenants());
             let tenant = serving.coordinator.tenant(&tenant.id);
             let known = known.of_tenant(&tenant.id);
@@ -156,7 +160,7 @@ impl Store {
         Ok(written)
     }
 
-    /// Writes the points that are wanted, as they are, and all metadata.
+    /// Writes the selected points unchanged, and all metadata.
     pub(super) async fn write_points(
         &self,
         points: &Arc<Points>,
@@ -181,7 +185,7 @@ impl Store {
     }
 }
 
-/// The sample that a counter had at its start time, if that was a moment ago.
+/// The zero sample of a counter at its start time, if it started recently.
 fn zero_before(point: &Point) -> Option<Point> {
     let has_just_started =
         point.start_ms > 0 && (1..=JUST_STARTED_MS).contains(&point.time_ms.saturating_sub(point.start_ms));
@@ -204,7 +208,7 @@ fn zero_before(point: &Point) -> Option<Point> {
     Some(Point { time_ms: point.start_ms, value: Some(value), ..Point::default() })
 }
 
-/// Points, and where those are that the intake took.
+/// Points, and the indexes of those that the builder accepted.
 struct PointLabels(Arc<Points>, Vec<usize>);
 
 impl LabelSource for PointLabels {
@@ -221,7 +225,7 @@ impl LabelSource for PointLabels {
 struct Labelled<'a>(&'a str, &'a Point);
 
 impl Series for Labelled<'_> {
-    /// Those of remote-write, which are in the same cache, begin with the tag of a label.
+    /// Remote-write keys in the same cache start with the tag of a label, so such bytes are not used.
     fn label_bytes(&self) -> Option<&[u8]> {
         Some(self.0.as_bytes()).filter(|bytes| bytes.first().is_some_and(|first| *first != 0x0a))
     }

@@ -1,4 +1,4 @@
-//! The archive: how it is, and the way back from it.
+//! Admin API of the archive: status, save and restore.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::archiving::{Archiving, Wish};
 
-/// How long samples come back as a whole, if nothing else is asked for.
+/// Default maximum age of the raw samples that are restored.
 const SAMPLES_MS: i64 = 30 * 86_400_000;
 
 fn archiving(operator: &Operator) -> Result<&Archiving, ApiError> {
@@ -22,13 +22,13 @@ fn archiving(operator: &Operator) -> Result<&Archiving, ApiError> {
     operator.archiving.as_deref().ok_or_else(missing)
 }
 
-/// `GET /api/v1/status/archive`: what the archive has, and what each node does for it.
+/// `GET /api/v1/status/archive`: the contents of the archive, and the progress of each node.
 pub(crate) async fn status(State(operator): State<Operator>) -> Result<Response, ApiError> {
     report(&operator, questions::about_archive(false)).await
 }
 
-/// `POST /api/v1/admin/archive/save`: brings the archive up to date. The answer does not wait for that. With `accept_loss`, objects that
-/// the store has lost are replaced with the nodes' samples.
+/// `POST /api/v1/admin/archive/save`: starts to bring the archive up to date, without waiting for the end.
+/// With `accept_loss`, objects that the store has lost are replaced with the nodes' samples.
 pub(crate) async fn save(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
     let accepts_loss = params.get("accept_loss") == Some("true");
     report(
@@ -56,8 +56,8 @@ async fn report(operator: &Operator, question: Bytes) -> Result<Response, ApiErr
     Ok(success_of(&ArchiveReport { url, is_encrypted, nodes }, &Warnings::default()))
 }
 
-/// `POST /api/v1/admin/archive/restore`: brings back what the archive has, or had at a `time`. Of days that are older than `samples` a few samples
-/// come back; the others are read in the archive.
+/// `POST /api/v1/admin/archive/restore`: restores the latest state of the archive, or that of `time`. Of days
+/// older than `samples`, only downsampled data is restored; their raw samples are read from the archive.
 pub(crate) async fn restore(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
     let (archiving, serving) = (archiving(&operator)?, operator.now.serving()?);
     let at_ms = params.time("time")?.map(|time| time.0);

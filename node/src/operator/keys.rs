@@ -1,4 +1,5 @@
-//! API keys: `GET /api/v1/admin/keys` lists them, `POST` creates one; `POST /api/v1/admin/keys/ID/ACTION` changes one.
+//! Admin API of API keys: `GET /api/v1/admin/keys` lists them, `POST` creates one, and
+//! `POST /api/v1/admin/keys/ID/ACTION` changes one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,10 +16,10 @@ use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 
-/// Longest name of a key.
+/// Maximum length of a key's name.
 const NAME_CHARS_MAX: usize = 200;
 
-/// `GET /api/v1/admin/keys`: all keys, without their secrets. `lastUsed` is when this node saw one last.
+/// `GET /api/v1/admin/keys`: all keys, without their secrets. `lastUsed` is the last use on this node.
 pub(crate) async fn list(State(operator): State<Operator>) -> Result<Response, ApiError> {
     let keys = operator.now.cluster()?.keys()?;
     let used = operator.access.credentials.key_uses();
@@ -35,8 +36,8 @@ pub(crate) async fn list(State(operator): State<Operator>) -> Result<Response, A
     Ok(success_of(&keys.iter().map(report).collect::<Vec<_>>(), &Warnings::default()))
 }
 
-/// `POST /api/v1/admin/keys`: creates a key called `name` with each `scope`, for each `tenant` or for `all_tenants=true`;
-/// it ends after `expires`, if given.
+/// `POST /api/v1/admin/keys`: creates a key called `name` with each `scope`, for each `tenant` or for
+/// `all_tenants=true`. It expires after `expires`, if given.
 pub(crate) async fn create(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
     let name = params.get("name").map(str::trim).unwrap_or_default();
     if name.is_empty() || name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
@@ -49,8 +50,8 @@ pub(crate) async fn create(State(operator): State<Operator>, params: Params) -> 
     Ok(success_of(&shown(new), &Warnings::default()))
 }
 
-/// `POST /api/v1/admin/keys/ID/ACTION`: `rotate` gives the key a new secret and accepts the one before for `overlap`;
-/// `revoke` ends it; `set` changes its settings: `set=NAME=VALUE`, or `unset=NAME`.
+/// `POST /api/v1/admin/keys/ID/ACTION`: `rotate` gives the key a new secret and accepts the old one for
+/// `overlap`; `revoke` revokes it; `set` changes its settings with `set=NAME=VALUE` or `unset=NAME`.
 pub(crate) async fn change(
     State(operator): State<Operator>,
     Path((id, action)): Path<(String, String)>,
@@ -76,7 +77,7 @@ pub(crate) async fn change(
     }
 }
 
-/// A value as operators write it.
+/// Formats the value of a setting.
 fn text_of(name: &str, value: u64) -> String {
     TenantSetting::of_keys(name).map_or_else(|| value.to_string(), |setting| setting.text(value))
 }
@@ -99,7 +100,7 @@ fn scopes(params: &Params) -> Result<BTreeSet<Scope>, ApiError> {
     Ok(scopes)
 }
 
-/// `None`: all.
+/// The tenants of a new key. `None` means all tenants.
 fn tenants(params: &Params) -> Result<Option<BTreeSet<TenantId>>, ApiError> {
     let named = |name| TenantId::new(name).map_err(|error| ApiError::parameter("tenant", &error.to_string()));
     let tenants: BTreeSet<TenantId> = params.all("tenant").map(named).collect::<Result<_, _>>()?;

@@ -1,4 +1,4 @@
-//! The queries that run on this node or have ended lately, and the usage of all tenants.
+//! Status API of the running and recent queries of this node, and of tenant usage.
 
 use axum::extract::{Path, State};
 use axum::response::Response;
@@ -13,12 +13,12 @@ use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::ingest::own::usage::usage;
 
-/// How much usage is shown if no time is given.
+/// Default time range of a usage report.
 const USAGE_MS: i64 = 24 * 3_600_000;
-/// The shortest time that usage is shown for: it is written down once a minute.
+/// Minimum step of a usage report, because usage is recorded once a minute.
 const USAGE_STEP_MS_MIN: i64 = 60_000;
 
-/// `GET /api/v1/status/queries`: the latest first.
+/// `GET /api/v1/status/queries`: newest first.
 pub(crate) async fn list(State(operator): State<Operator>) -> Result<Response, ApiError> {
     let serving = operator.now.serving()?;
     let node = serving.cluster.id();
@@ -42,7 +42,7 @@ pub(crate) async fn list(State(operator): State<Operator>) -> Result<Response, A
     Ok(success_of(&reports, &Warnings::default()))
 }
 
-/// `POST /api/v1/admin/queries/ID/kill`: ends a query that runs on this node.
+/// `POST /api/v1/admin/queries/ID/kill`: cancels a query that runs on this node.
 pub(crate) async fn kill(
     State(operator): State<Operator>,
     Path(id): Path<String>,
@@ -56,7 +56,7 @@ pub(crate) async fn kill(
     Ok(success_of(&id, &Warnings::default()))
 }
 
-/// `GET /api/v1/status/usage`: what all tenants used, or those that `tenant` names.
+/// `GET /api/v1/status/usage`: the usage of all tenants, or of those in the parameter `tenant`.
 pub(crate) async fn usage_of_all(
     State(operator): State<Operator>,
     params: Params,
@@ -66,7 +66,7 @@ pub(crate) async fn usage_of_all(
     show_usage(&operator, Some(&named[..]).filter(|named| !named.is_empty()), &params).await
 }
 
-/// `GET /api/v1/usage`: what the tenants of the request used.
+/// `GET /api/v1/usage`: the usage of the request's tenants.
 pub(crate) async fn usage_of_tenant(
     State(operator): State<Operator>,
     tenants: Tenants,

@@ -1,8 +1,7 @@
-//! The operator's endpoints to inspect and change which nodes own what.
+//! Admin API of the ring: shard placement, member changes, repair and recovery.
 //!
-//! Cheap reads need no authorization. Changes and shard digests need an `Authorization` header that proves
-//! knowledge of the cluster's secret (`saturn_proto::operator`). A change that would lose data or a quorum is
-//! refused unless `force=true` is given.
+//! Changes and shard digests need the cluster secret (`saturn_proto::operator`) or an admin key. A change
+//! that would lose data or a quorum is rejected unless `force=true` is given.
 
 use axum::extract::{RawPathParams, State};
 use axum::response::Response;
@@ -19,7 +18,7 @@ use crate::api::error::ApiError;
 use crate::api::params::Params;
 
 /// `POST /api/v1/admin/ring/ACTION`: `drain`, `undrain` and `forget` of `node`, `replace` of `old` by `new`,
-/// `replication` with `factor`, `pause`, `resume`. Answers with the plan that follows.
+/// `replication` with `factor`, `pause`, `resume`. Responds with the resulting plan.
 pub(crate) async fn change(
     State(operator): State<Operator>,
     path: RawPathParams,
@@ -33,8 +32,8 @@ pub(crate) async fn change(
     Ok(success_of(&report, &Warnings::default()))
 }
 
-/// `POST /api/v1/admin/recover`: forms a new cluster from the surviving nodes. `lost` must name all other members, separated by commas.
-/// With `dry_run=true` it only answers with the plan.
+/// `POST /api/v1/admin/recover`: forms a new cluster from the surviving nodes. `lost` must name all other
+/// members, separated by commas. With `dry_run=true` it only returns the plan.
 pub(crate) async fn recover(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
     let cluster = operator.now.cluster()?;
     if params.get("dry_run") == Some("true") {
@@ -54,7 +53,7 @@ pub(crate) async fn repair(State(operator): State<Operator>, params: Params) -> 
     Ok(success_of(&report, &Warnings::default()))
 }
 
-/// `POST /api/v1/admin/clock/confirm`: this node's clock is right, though it has jumped.
+/// `POST /api/v1/admin/clock/confirm`: confirms that this node's clock is correct after a jump.
 pub(crate) async fn confirm_clock(State(operator): State<Operator>) -> Result<Response, ApiError> {
     operator.clock.confirm();
     Ok(success_of(&clock::rfc3339(clock::unix_ms()), &Warnings::default()))
@@ -94,13 +93,13 @@ pub(crate) async fn plan(State(operator): State<Operator>, params: Params) -> Re
     Ok(success_of(&operator.now.cluster()?.plan(change).await?, &Warnings::default()))
 }
 
-/// `GET /api/v1/status/ring/history`: the changes of the member list, the latest last.
+/// `GET /api/v1/status/ring/history`: the changes of the member list, oldest first.
 pub(crate) async fn history(State(operator): State<Operator>) -> Result<Response, ApiError> {
     Ok(success_of(&operator.now.cluster()?.history()?, &Warnings::default()))
 }
 
-/// `GET /api/v1/status/shards`: all shards, or only `shard`. With `digest=true` the answer has digests of this
-/// node's data; computing them reads all of it, so this is only for the operator.
+/// `GET /api/v1/status/shards`: all shards, or only `shard`. With `digest=true` the response includes digests
+/// of this node's data. Computing them reads all of it, so only operators may request them.
 pub(crate) async fn shards(
     State(operator): State<Operator>,
     caller: Caller,
@@ -120,7 +119,7 @@ pub(crate) async fn shards(
     Ok(success_of(&reports, &Warnings::default()))
 }
 
-/// The shard that the parameters name, if they do.
+/// The parameter `shard`, if given.
 fn shard_in(params: &Params) -> Result<Option<u16>, ApiError> {
     let shard = params.get("shard").map(str::parse::<u16>).transpose();
     shard.map_err(|_| ApiError::parameter("shard", "expected the number of a shard"))
@@ -140,7 +139,7 @@ pub(crate) async fn owners(
     Ok(success_of(&report, &Warnings::default()))
 }
 
-/// The labels that a selector of equalities spells out.
+/// Converts a selector of equality matchers to labels.
 fn labels_of(selector: &[Matcher]) -> Result<Labels, ApiError> {
     let mut labels = LabelsBuilder::new();
     for matcher in selector {

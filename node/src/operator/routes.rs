@@ -1,4 +1,4 @@
-//! The operators' endpoints, by the right that they ask for.
+//! The admin and status routes, grouped by the permission that they require.
 
 use axum::Router;
 use axum::routing::{get, post};
@@ -6,7 +6,7 @@ use axum::routing::{get, post};
 use super::{Operator, archive, keys, queries, ring, status, storage, tenants};
 use crate::api::small;
 
-/// Pages for load balancers, which exist at the top only.
+/// Health probes for load balancers. They exist only at the root.
 pub(crate) fn probes(operator: Operator) -> Router {
     Router::new()
         .route("/-/ready", get(status::ready))
@@ -14,27 +14,27 @@ pub(crate) fn probes(operator: Operator) -> Router {
         .with_state(operator)
 }
 
-/// The page for scrapers, which exists at the top only.
+/// The metrics endpoint. It exists only at the root.
 pub(crate) fn metrics(operator: Operator) -> Router {
     Router::new().route("/metrics", get(status::metrics)).with_state(operator)
 }
 
-/// Reads the settings again; at the top only, as in Prometheus.
+/// The reload endpoint. As in Prometheus, it exists only at the root.
 pub(crate) fn reload(operator: Operator) -> Router {
     Router::new().route("/-/reload", post(status::reload).put(status::reload)).with_state(operator)
 }
 
-/// What clients ask first, to know whom they talk to.
+/// The build information, which clients use to detect the server type.
 pub(crate) fn version() -> Router {
     small(Router::new().route("/api/v1/status/buildinfo", get(status::buildinfo)))
 }
 
-/// What a tenant may know of itself.
+/// The status endpoints that a tenant may read about itself.
 pub(crate) fn of_tenant(operator: Operator) -> Router {
     small(Router::new().route("/api/v1/usage", get(queries::usage_of_tenant))).with_state(operator)
 }
 
-/// How the node and its cluster are.
+/// The status of the node and its cluster.
 pub(crate) fn status(operator: Operator) -> Router {
     let routes = Router::new()
         .route("/api/v1/status/runtimeinfo", get(status::runtimeinfo))
@@ -54,7 +54,7 @@ pub(crate) fn status(operator: Operator) -> Router {
     small(routes).with_state(operator)
 }
 
-/// Changes of the cluster.
+/// The endpoints that change the cluster.
 pub(crate) fn changes(operator: Operator) -> Router {
     let routes = Router::new()
         .route("/api/v1/admin/ingest", get(tenants::ingest).post(tenants::set_ingest))
@@ -73,13 +73,13 @@ pub(crate) fn changes(operator: Operator) -> Router {
     small(routes).with_state(operator)
 }
 
-/// Deletes samples of a tenant.
+/// The endpoint that deletes samples of a tenant.
 pub(crate) fn deletion(operator: Operator) -> Router {
     let delete = post(storage::delete_series).put(storage::delete_series);
     small(Router::new().route("/api/v1/admin/tsdb/delete_series", delete)).with_state(operator)
 }
 
-/// The other admin endpoints of Prometheus, and those that are as costly.
+/// The other TSDB admin endpoints of Prometheus, and similarly expensive ones.
 pub(crate) fn storage(operator: Operator) -> Router {
     let clean = post(storage::clean_tombstones).put(storage::clean_tombstones);
     let routes = Router::new()

@@ -1,4 +1,4 @@
-//! Pages about the node itself: health, metrics, ring, build.
+//! Status endpoints of the node: health, readiness, metrics, configuration, ring and build information.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,15 +21,16 @@ use crate::api::params::Params;
 use crate::life::Life;
 use crate::process::exposition;
 
-/// How long a measurement of the disk is good.
+/// How long a measurement of the disk is cached.
 const MEASURED_FOR: Duration = Duration::from_secs(1);
 
-/// Prometheus's text of a live server.
+/// `GET /-/healthy`, with Prometheus's response text.
 pub(crate) async fn healthy() -> &'static str {
     "Saturn is Healthy.\n"
 }
 
-/// 200 when this node can serve reads and writes. The text names problems that do not prevent that.
+/// `GET /-/ready`: 200 when this node can serve reads and writes. The body names problems that do not prevent
+/// that.
 pub(crate) async fn ready(State(operator): State<Operator>) -> Response {
     let unavailable = |why: &str| {
         (StatusCode::SERVICE_UNAVAILABLE, format!("Service Unavailable: {why}\n")).into_response()
@@ -45,7 +46,8 @@ pub(crate) async fn ready(State(operator): State<Operator>) -> Response {
     }
 }
 
-/// `GET /api/v1/notifications`: the same problems, as Prometheus shows those of a server.
+/// `GET /api/v1/notifications`: the problems that `/-/ready` names, in the format of Prometheus's
+/// notifications.
 pub(crate) async fn notifications(State(operator): State<Operator>) -> Result<Response, ApiError> {
     let problems = match operator.now.cluster()?.check_ready() {
         Ok(remarks) => remarks.iter().map(ToString::to_string).collect(),
@@ -56,7 +58,7 @@ pub(crate) async fn notifications(State(operator): State<Operator>) -> Result<Re
     Ok(success_of(&problems.iter().map(notification).collect::<Vec<_>>(), &Warnings::default()))
 }
 
-/// `GET /api/v1/status/self_metrics`: what `/metrics` has, as JSON; `metric_name_pattern` chooses.
+/// `GET /api/v1/status/self_metrics`: the contents of `/metrics` as JSON, filtered by `metric_name_pattern`.
 pub(crate) async fn self_metrics(
     State(operator): State<Operator>,
     params: Params,
@@ -68,8 +70,8 @@ pub(crate) async fn self_metrics(
     Ok(success_of(&exposition::families(&text, |name| pattern.matches(name)), &Warnings::default()))
 }
 
-/// Everything that this process counts: in OpenMetrics text for those who ask for it, as Prometheus does, and else in the
-/// older text format.
+/// `GET /metrics`: in the OpenMetrics format if the client accepts it, and otherwise in the Prometheus text
+/// format.
 pub(crate) async fn metrics(
     State(operator): State<Operator>,
     headers: HeaderMap,
@@ -83,7 +85,7 @@ pub(crate) async fn metrics(
     Ok(([(CONTENT_TYPE, content_type)], text).into_response())
 }
 
-/// `POST /-/reload`: reads the settings again.
+/// `POST /-/reload`: reloads the settings.
 pub(crate) async fn reload(State(operator): State<Operator>) -> Result<Response, ApiError> {
     let reloaded = tokio::task::spawn_blocking(move || operator.reloader.reload()).await;
     let reloaded = reloaded.map_err(|e| ApiError::internal(e.to_string()))?;
@@ -93,7 +95,7 @@ pub(crate) async fn reload(State(operator): State<Operator>) -> Result<Response,
     Ok(success_of(&reloaded.map_err(|error| ApiError::internal(why(error)))?, &Warnings::default()))
 }
 
-/// Any other path.
+/// The fallback for unknown paths.
 pub(crate) async fn not_found(uri: axum::http::Uri) -> ApiError {
     ApiError::not_found(format!("there is no endpoint at {}", uri.path()))
 }
@@ -108,13 +110,13 @@ pub(crate) async fn buildinfo() -> Response {
         "buildUser": "",
         "buildDate": "",
         "goVersion": "",
-        // Grafana lets users edit rules only then.
+        // Grafana lets users edit rules only if these features are present.
         "features": {"ruler_config_api": "true", "alertmanager_config_api": "true"},
     });
     success_of(&info, &Warnings::default())
 }
 
-/// `GET /api/v1/status/runtimeinfo`. What only a Go program has is empty.
+/// `GET /api/v1/status/runtimeinfo`. The fields that are specific to Go are empty.
 pub(crate) async fn runtimeinfo(State(operator): State<Operator>) -> Response {
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let directory = std::env::current_dir().unwrap_or_default();
@@ -136,17 +138,17 @@ pub(crate) async fn runtimeinfo(State(operator): State<Operator>) -> Response {
     success_of(&info, &Warnings::default())
 }
 
-/// `GET /api/v1/status/config`: the settings in force, as the configuration file would hold them.
+/// `GET /api/v1/status/config`: the effective settings, as a configuration file.
 pub(crate) async fn config(State(operator): State<Operator>) -> Response {
     success_of(&serde_json::json!({ "yaml": operator.reloader.listing().yaml() }), &Warnings::default())
 }
 
-/// `GET /api/v1/status/flags`: the settings in force, by flag.
+/// `GET /api/v1/status/flags`: the effective settings, by flag.
 pub(crate) async fn flags(State(operator): State<Operator>) -> Response {
     success_of(&operator.reloader.listing().flags(), &Warnings::default())
 }
 
-/// `GET /api/v1/status/ring`: the members and what they own.
+/// `GET /api/v1/status/ring`: the members and their shards.
 pub(crate) async fn ring(State(operator): State<Operator>) -> Result<Response, ApiError> {
     Ok(success_of(&operator.now.cluster()?.report(), &Warnings::default()))
 }
@@ -156,7 +158,7 @@ pub(crate) async fn ring(State(operator): State<Operator>) -> Result<Response, A
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiskProbe(Arc<Mutex<Option<Measured>>>);
 
-/// When the disk was measured, and how long it took.
+/// The time and the result of a measurement.
 type Measured = (Instant, Option<Duration>);
 
 impl DiskProbe {

@@ -1,5 +1,5 @@
-//! The admin endpoints for storage: deleting series and freeing their space as in Prometheus, flushes, compactions and scrubs. They
-//! are off by default.
+//! Admin API of the storage: deleting series and cleaning tombstones as in Prometheus, and flushes,
+//! compactions and scrubs. These endpoints are disabled by default.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -73,7 +73,7 @@ pub(crate) async fn flush(State(operator): State<Operator>) -> Result<StatusCode
 
 /// `POST /api/v1/admin/tsdb/compact`: runs one round of retention and compaction on this node, and responds when it ends.
 pub(crate) async fn compact(State(operator): State<Operator>) -> Result<StatusCode, ApiError> {
-    // Only a node that serves has the cluster's retention settings.
+    // Only a serving node has the cluster's retention settings.
     operator.now.serving()?;
     run_blocking(&operator, "compaction", Engine::compact).await.map(|()| StatusCode::NO_CONTENT)
 }
@@ -92,8 +92,8 @@ async fn run_blocking<T: Send + 'static>(
     }
 }
 
-/// `POST /api/v1/admin/tsdb/scrub`: verifies the checksums of all data on this node's disk, and answers with the
-/// damage found.
+/// `POST /api/v1/admin/tsdb/scrub`: verifies the checksums of all data on this node's disk, and reports any
+/// damage.
 pub(crate) async fn scrub(State(operator): State<Operator>) -> Result<Response, ApiError> {
     let report = run_blocking(&operator, "scrub", Engine::scrub).await?;
     let damage = |damage: &Damage| {

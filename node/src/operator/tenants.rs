@@ -1,6 +1,7 @@
-//! Tenant settings: `GET` shows them, `POST` changes them. Callers must know the cluster's secret.
+//! Admin API of tenant settings: `GET` shows them, and `POST` changes them.
 //!
-//! `/api/v1/admin/tenants` has the defaults for all tenants, `/api/v1/admin/tenants/NAME` the settings of one.
+//! `/api/v1/admin/tenants` has the defaults for all tenants, and `/api/v1/admin/tenants/NAME` the settings of
+//! one.
 
 use axum::extract::{Path, RawPathParams, State};
 use axum::response::Response;
@@ -27,8 +28,8 @@ pub(crate) async fn show(
     Ok(success_of(&operator.now.cluster()?.tenant(tenant.as_ref())?, &Warnings::default()))
 }
 
-/// `POST` to either: `set=NAME=VALUE` sets a value, `unset=NAME` resets it to the default. Answers with the new
-/// settings once they are in force on all members. With `dry_run=true`, nothing is changed.
+/// `POST` to either path: `set=NAME=VALUE` sets a value, and `unset=NAME` resets it to the default. Responds
+/// with the new settings once all members have applied them. With `dry_run=true`, nothing is changed.
 pub(crate) async fn change(
     State(operator): State<Operator>,
     path: RawPathParams,
@@ -43,7 +44,7 @@ pub(crate) async fn change(
     Ok(success_of(&cluster.tenant(tenant.as_ref())?, &Warnings::default()))
 }
 
-/// `GET /api/v1/admin/ingest[/NAME]`: the ingest settings in force, as their text.
+/// `GET /api/v1/admin/ingest[/NAME]`: the effective ingest settings, as YAML.
 pub(crate) async fn ingest(
     State(operator): State<Operator>,
     path: RawPathParams,
@@ -52,7 +53,7 @@ pub(crate) async fn ingest(
     Ok(success_of(&tenants.ingest(tenant_in(&path)?.as_ref()), &Warnings::default()))
 }
 
-/// `POST` to the same: `text` replaces them, and `reset=true` removes them.
+/// `POST /api/v1/admin/ingest[/NAME]`: `text` replaces the settings, and `reset=true` removes them.
 pub(crate) async fn set_ingest(
     State(operator): State<Operator>,
     path: RawPathParams,
@@ -66,18 +67,18 @@ pub(crate) async fn set_ingest(
     ingest(State(operator), path).await
 }
 
-/// What a request changes: `set=NAME=VALUE` and `unset=NAME`. `named` finds a setting.
+/// Parses the parameters `set=NAME=VALUE` and `unset=NAME`. `named` looks up a setting.
 pub(super) fn changes(
     params: &Params,
     named: fn(&str) -> Option<&'static TenantSetting>,
 ) -> Result<TenantChanges, ApiError> {
     let mut changes = TenantChanges::new();
     for pair in params.all("set") {
-        // A selector in the name may have others.
+        // The name may contain a selector with further equals signs.
         let Some((name, text)) = pair.rsplit_once('=') else {
             return Err(ApiError::parameter("set", &format!("expected NAME=VALUE, not {pair:?}")));
         };
-        // Unknown names pass: they are refused where the bounds are checked.
+        // Unknown names are rejected later, together with values that are out of bounds.
         let unit = named(name).map_or(Unit::Count, |setting| setting.unit);
         changes.insert(name.to_owned(), Some(value(name, text, unit)?));
     }
@@ -88,7 +89,7 @@ pub(super) fn changes(
     Ok(changes)
 }
 
-/// `GET /api/v1/admin/tenants/{name}/shards`: which shards a tenant's series go to, and which queries ask.
+/// `GET /api/v1/admin/tenants/{name}/shards`: the shards that a tenant's writes and queries use.
 pub(crate) async fn shards(
     State(operator): State<Operator>,
     Path(name): Path<String>,
@@ -103,7 +104,7 @@ fn tenant_in(path: &RawPathParams) -> Result<Option<TenantId>, ApiError> {
     tenant.map_err(|error| ApiError::bad_data(error.to_string()))
 }
 
-/// Parses a value as operators write it.
+/// Parses the value of a setting.
 fn value(name: &str, text: &str, unit: Unit) -> Result<u64, ApiError> {
     let wrong = |wants: &str| {
         ApiError::parameter("set", &format!("invalid value {text:?} for {name}: expected {wants}"))

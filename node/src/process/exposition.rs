@@ -3,7 +3,8 @@
 use saturn_proto::prometheus::exposition::Line;
 use serde_json::{Value, json};
 
-/// An exposition in the older text format as JSON, in the form that Prometheus's clients have for its own metrics. `is_wanted`: by name.
+/// Converts the Prometheus text format to the JSON of Prometheus's `self_metrics` endpoint. `is_wanted`
+/// filters by metric name.
 pub(crate) fn families(classic: &str, is_wanted: impl Fn(&str) -> bool) -> Vec<Value> {
     let mut families: Vec<Value> = Vec::new();
     let mut help = "";
@@ -41,7 +42,7 @@ fn put_metric(family: &mut Value, line: &Line) {
         metrics.push(json!({"label": labels, "histogram": {"bucket": []}}));
     }
     let Some(histogram) = metrics.last_mut().map(|last| &mut last["histogram"]) else { return };
-    // Whole numbers of 64 bits are texts in this form.
+    // 64-bit integers are strings in this format.
     let count = format!("{}", line.value);
     if line.name.ends_with("_sum") {
         histogram["sampleSum"] = json!(line.value);

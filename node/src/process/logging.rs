@@ -18,34 +18,35 @@ use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use crate::config::{Config, LogFormat};
 
-/// The level from which on messages are logged.
+/// Handle for changing the log level at run time.
 pub(crate) struct LogLevel(reload::Handle<EnvFilter, Registry>);
 
 impl LogLevel {
-    /// From now on.
+    /// Changes the log level.
     pub(crate) fn set(&self, level: &str) {
-        // This fails only if there is no log any more.
+        // This fails only if the subscriber has been dropped.
         let _ = filter(level).map(|filter| self.0.reload(filter));
     }
 }
 
-/// Libraries log only from `warn` on, and h2 only errors: it warns of clients that hang up. openraft does not log at all:
-/// it logs an error for every vote request without an answer, and the groups get the errors that matter as results.
-/// The same holds for a connection to Kafka, which logs an error when its broker restarts.
+/// Builds the log filter. Libraries log only warnings and errors, with three exceptions. h2 logs only errors,
+/// because it warns about clients that disconnect. openraft is off, because it logs an error for every
+/// unanswered vote request, and the errors that matter are returned as results. Kafka connections are off,
+/// because they log an error when a broker restarts.
 fn filter(level: &str) -> anyhow::Result<EnvFilter> {
-    // The name counts for all crates that begin with it.
+    // The target `saturn` is a prefix that matches all of Saturn's crates.
     format!("warn,openraft=off,krafka::network::connection=off,h2=error,saturn={level}")
         .parse()
         .context("cannot parse the log level")
 }
 
-/// What leaves out messages below `level`, and what changes that later.
+/// A filter for messages below `level`, and the handle that changes it.
 pub(crate) fn filtering(level: &str) -> anyhow::Result<(reload::Layer<EnvFilter, Registry>, LogLevel)> {
     let (layer, handle) = reload::Layer::new(filter(level)?);
     Ok((layer, LogLevel(handle)))
 }
 
-/// Starts logging and tracing. To be shut down in the end, or the last spans are lost.
+/// Starts logging and tracing. Shut the provider down on exit, or the last spans are lost.
 pub(crate) fn start(config: &Config) -> anyhow::Result<(LogLevel, SdkTracerProvider)> {
     let (filter, level) = filtering(&config.log_level)?;
     let filter = filter.and(filter_fn(|metadata| metadata.is_event()));
@@ -69,7 +70,7 @@ pub(crate) fn start(config: &Config) -> anyhow::Result<(LogLevel, SdkTracerProvi
     Ok((level, tracer))
 }
 
-/// Lets spans pass that are parts of a traced request: requests that nobody traces cost nothing.
+/// Enables only the spans within a traced request, so that other requests cost nothing.
 struct WithinTraced;
 
 impl WithinTraced {

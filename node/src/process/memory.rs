@@ -20,7 +20,7 @@ use crate::process::metrics::encode_gauge;
 /// Tenths of the usable memory that requests and the rest of the node share. The remainder is for memory that is
 /// freed but not returned yet, for stacks, and for growth between two measurements.
 const USED_TENTHS: u64 = 8;
-/// Requests always get at least one such part of the usable memory, so that some of them get through.
+/// Requests always get at least one part in this many of the usable memory, so that some of them succeed.
 const REQUESTS_MIN_PART: u64 = 16;
 /// Time between two measurements.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -36,7 +36,8 @@ pub(crate) fn tune_allocator() {
     }
 }
 
-/// Keeps the limit of `memory` up to date, for ever. `usable_bytes`: what the node may use; 0 if that is unknown.
+/// Keeps the limit of `memory` up to date. Never returns. `usable_bytes` is the node's memory limit, or 0 if
+/// that is unknown.
 pub(crate) async fn watch(memory: Memory, usable_bytes: Arc<AtomicU64>) {
     loop {
         let usable = usable_bytes.load(Ordering::Relaxed);
@@ -47,7 +48,7 @@ pub(crate) async fn watch(memory: Memory, usable_bytes: Arc<AtomicU64>) {
     }
 }
 
-/// Bytes of all pages that hold anything.
+/// The size of the allocator's active pages.
 fn bytes_in_use() -> Option<u64> {
     epoch::advance().ok()?;
     stats::active::read().ok().map(|bytes| bytes as u64)

@@ -1,4 +1,4 @@
-//! What the node counts about its process.
+//! Process and allocator metrics.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -35,10 +35,10 @@ impl Collector for ProcessMetrics {
     }
 }
 
-/// The allocator's figures. RocksDB and the Rust code share jemalloc.
+/// Encodes the allocator's statistics. RocksDB and the Rust code share jemalloc.
 fn encode_allocator(encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
     use tikv_jemalloc_ctl::{epoch, stats};
-    // The figures date from the last time that the epoch was advanced.
+    // The statistics are updated only when the epoch advances.
     if epoch::advance().is_err() {
         return Ok(());
     }

@@ -1,5 +1,5 @@
-//! What Prometheus's API says of scraping and of other things that Saturn does not do: there are none, in the right form. So clients
-//! that ask for everything work.
+//! Empty responses for the Prometheus endpoints about scraping and other features that Saturn does not have,
+//! so that clients that call them keep working.
 
 use axum::Router;
 use axum::response::Response;
@@ -14,7 +14,7 @@ fn always(data: fn() -> Value) -> MethodRouter {
     get(async move || success_of(&data(), &Warnings::default()))
 }
 
-/// For every tenant.
+/// The endpoints that every tenant may call.
 pub(crate) fn routes() -> Router {
     let targets = || json!({"activeTargets": [], "droppedTargets": [], "droppedTargetCounts": {}});
     Router::new()
@@ -23,7 +23,7 @@ pub(crate) fn routes() -> Router {
         .route("/api/v1/targets/relabel_steps", get(no_pool))
         .route("/api/v1/scrape_pools", always(|| json!({"scrapePools": []})))
         .route("/api/v1/scrape_pools/config", get(no_pool))
-        // Notifications go out from here, and not to an Alertmanager elsewhere.
+        // Saturn sends notifications itself, not through a separate Alertmanager.
         .route(
             "/api/v1/alertmanagers",
             always(|| json!({"activeAlertmanagers": [], "droppedAlertmanagers": []})),
@@ -34,15 +34,15 @@ pub(crate) fn routes() -> Router {
         )
 }
 
-/// For operators.
+/// The TSDB status endpoints, for operators.
 pub(crate) fn of_storage() -> Router {
     Router::new()
         .route("/api/v1/status/tsdb/blocks", always(|| json!({"blocks": []})))
-        // `/-/ready` has the progress of a start. Who gets an answer here asks a node that has started.
+        // `/-/ready` reports the progress of a start. A node that responds here has finished its replay.
         .route("/api/v1/status/walreplay", always(|| json!({"min": 0, "max": 0, "current": 0})))
 }
 
-/// For operators who have turned the admin endpoints on.
+/// The snapshot endpoint, for operators who have enabled the admin API.
 pub(crate) fn snapshots() -> Router {
     Router::new().route("/api/v1/admin/tsdb/snapshot", put(no_snapshot).post(no_snapshot))
 }

@@ -12,7 +12,7 @@ use saturn_promql::ast::{
 use saturn_promql::{Variadic, format_value};
 use serde_json::{Map, Value, json};
 
-/// The tree below `expr`.
+/// Converts an expression to its JSON tree.
 pub(crate) fn tree(expr: &Expr) -> Value {
     match &expr.kind {
         ExprKind::Number(number) => number_node(number),
@@ -123,7 +123,7 @@ fn call_node(call: &Call) -> Value {
     let function = call.function;
     let arg_types: Vec<&str> = function.args.iter().map(|t: &ValueType| t.api_name()).collect();
     let variadic = match function.variadic {
-        // The latter are macros, which the parser has written out.
+        // `AllButFirst` functions are macros, which the parser has expanded.
         Variadic::No | Variadic::AllButFirst => 0,
         Variadic::UpTo(count) => i64::try_from(count).unwrap_or(i64::MAX),
         Variadic::Any => -1,

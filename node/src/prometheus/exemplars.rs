@@ -1,4 +1,4 @@
-//! `/api/v1/query_exemplars`: the exemplars of all series that any selector of an expression picks.
+//! `/api/v1/query_exemplars`: the exemplars of all series that match a selector of an expression.
 
 use std::collections::{BTreeMap, BTreeSet};
 

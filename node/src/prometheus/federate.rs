@@ -15,7 +15,7 @@ use crate::api::params::Params;
 use crate::life::Serving;
 use crate::read_path::describe_missing;
 
-/// How far back the newest sample may lie (Prometheus's lookback).
+/// Maximum age of the newest sample: Prometheus's default lookback.
 const LOOKBACK_MS: i64 = 300_000;
 
 /// `GET /federate?match[]=...`

@@ -1,5 +1,5 @@
-//! Range queries are answered where the same question of others is answered, whichever node they come to. So a cluster computes
-//! each step of a dashboard once, and not once on each node.
+//! Query routing: identical range queries are forwarded to the same node, whichever node receives them. They
+//! share that node's results cache, so the cluster computes each step of a dashboard only once.
 
 use axum::body::Body;
 use axum::extract::State;
@@ -23,7 +23,7 @@ use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::read_path::parts::{self, Part};
 
-/// Parameters that ask what a query costs: whoever wants to know that must not get the answer to a cheaper one.
+/// Parameters that ask for the cost of a query. Such queries bypass the cache, and are not forwarded.
 const ABOUT_COSTS: [&str; 3] = ["trace", "stats", "nocache"];
 
 /// `/api/v1/query_range`
@@ -38,7 +38,7 @@ pub(super) async fn range(
     }
 }
 
-/// The answer of the node where the query belongs, if that is another one and it has an answer.
+/// Forwards the query to its node. Returns `None` if that is this node, or if it gives no complete response.
 async fn answer(queries: &Queries, tenants: &Tenants, params: &Params) -> Option<Response> {
     if ABOUT_COSTS.iter().any(|name| params.get(name).is_some()) {
         return None;
@@ -69,7 +69,7 @@ async fn answer(queries: &Queries, tenants: &Tenants, params: &Params) -> Option
     Some(passed_on(StatusCode::from_u16(status).ok()?, Body::from_stream(body)))
 }
 
-/// Answers the queries of other nodes, for ever.
+/// Serves the queries of other nodes. Never returns.
 pub(crate) async fn answer_all(queries: Queries, mut asked: mpsc::Receiver<PeerQuery>) {
     while let Some(PeerQuery { query, span, mut answer }) = asked.recv().await {
         let queries = queries.clone();
@@ -77,7 +77,7 @@ pub(crate) async fn answer_all(queries: Queries, mut asked: mpsc::Receiver<PeerQ
             tokio::select! {
                 found = answer_here(&queries, query) => {
                     if let Some(found) = found {
-                        // Nobody may want it any more.
+                        // The caller may be gone.
                         let _ = answer.send(found);
                     }
                 }
@@ -88,7 +88,7 @@ pub(crate) async fn answer_all(queries: Queries, mut asked: mpsc::Receiver<PeerQ
     }
 }
 
-/// Computes a part of an aggregation for another node. `None`: that has to read the series in the normal way.
+/// Computes a partial aggregate for another node. `None` makes that node read the series instead.
 async fn answer_part(queries: &Queries, part: &[u8]) -> Option<PeerAnswer> {
     let mut part: Part = serde_json::from_slice(part).ok()?;
     part.selection.windows = part.windows;
@@ -100,7 +100,7 @@ async fn answer_part(queries: &Queries, part: &[u8]) -> Option<PeerAnswer> {
     parts::answer(&part, &moment, &groups)
 }
 
-/// `None`: the other node may do better.
+/// Serves one query of another node. `None` makes that node run the query itself.
 async fn answer_here(queries: &Queries, query: peer::QueryRequest) -> Option<PeerAnswer> {
     if !query.part.is_empty() {
         return answer_part(queries, &query.part).await;
@@ -115,7 +115,7 @@ async fn answer_here(queries: &Queries, query: peer::QueryRequest) -> Option<Pee
         return None;
     }
     let response = answer.into_response();
-    // The other node may reach replicas that this one does not.
+    // The other node may reach replicas that this one cannot.
     let is_complete = !response.headers().contains_key(CACHE_CONTROL);
     is_complete.then(|| {
         let status = response.status().as_u16();

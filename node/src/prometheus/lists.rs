@@ -1,4 +1,4 @@
-//! What there is: names and values that match a search, what metrics mean, and which have the most series.
+//! Listing endpoints: name search, metric metadata and cardinality.
 
 pub(super) mod cardinality;
 pub(super) mod metadata;

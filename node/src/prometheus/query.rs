@@ -1,4 +1,4 @@
-//! The read endpoints of Prometheus's API.
+//! The query, series and label endpoints of Prometheus's HTTP API.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Result<QueryR
         lookback_ms: params.duration_ms("lookback_delta")?,
         answers: match (params.get("nocache"), params.get("stats")) {
             (None | Some("0" | "false"), None) => EarlierAnswers::Used,
-            // Statistics are those of the whole query.
+            // Statistics must cover the whole query, so they bypass the cache.
             _ => EarlierAnswers::Ignored,
         },
         age_max: Duration::ZERO,
@@ -83,7 +83,7 @@ fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Result<QueryR
     })
 }
 
-/// `doubt`: why the time may be another one than the client means.
+/// Runs a query. `clock_warning` says why the default evaluation time may be wrong.
 async fn run(
     queries: &Queries,
     tenants: &Tenants,
@@ -112,7 +112,7 @@ async fn run(
     Ok(success_of_query(value, stats.as_ref(), &Warnings { warnings, infos, missing, trace }, memory))
 }
 
-/// Prometheus's `stats`. Times are seconds; the result is sorted as it is made, which takes no time of its own.
+/// Prometheus's `stats`, with times in seconds. Sorting is part of the evaluation, so its time is zero.
 fn query_stats(timings: &QueryTimings, samples: &SampleStats, per_step: bool) -> serde_json::Value {
     let seconds = |duration: Duration| duration.as_secs_f64();
     let mut counts = serde_json::json!({
@@ -140,7 +140,7 @@ fn query_stats(timings: &QueryTimings, samples: &SampleStats, per_step: bool) ->
     })
 }
 
-/// Cuts a result to `limit` series; whether it had more.
+/// Truncates a result to `limit` series. Returns whether it had more.
 fn truncate(value: &mut Value, limit: usize) -> bool {
     match value {
         Value::Vector(samples) if samples.len() > limit => samples.truncate(limit),
@@ -150,7 +150,8 @@ fn truncate(value: &mut Value, limit: usize) -> bool {
     true
 }
 
-/// `/api/v1/explain_query`: what a query is going to read, without running it. With a `step`, it is a range query.
+/// `/api/v1/explain_query`: estimates the reads of a query without running it. With a `step`, it is a range
+/// query.
 pub(crate) async fn explain(
     State(queries): State<Queries>,
     tenants: Tenants,
@@ -178,7 +179,7 @@ pub(crate) async fn explain(
     Ok(success_of(&report, &Warnings::default()))
 }
 
-/// `/api/v1/format_query`: the query as the printer writes it.
+/// `/api/v1/format_query`: the query in its canonical format.
 pub(crate) async fn format(params: Params) -> Result<Response, ApiError> {
     let expr = parsed_query(&params)?;
     Ok(success_of(&expr.to_string(), &Warnings::default()))
@@ -195,7 +196,7 @@ fn parsed_query(params: &Params) -> Result<saturn_promql::ast::Expr, ApiError> {
     saturn_promql::parse(text).map_err(|e| ApiError::parameter("query", &e.to_string()))
 }
 
-/// What the selections of a label endpoint are when no `match[]` is given.
+/// The behaviour of a label endpoint when no `match[]` is given.
 pub(super) enum Unselected {
     Everything,
     Refused,
@@ -232,15 +233,15 @@ pub(super) fn selections(
     Ok(selections)
 }
 
-/// Collects what several selections find, and what they miss.
+/// Collects the items that several selections return, and what the result does not cover.
 struct Found<'a, T> {
     params: &'a Params,
     items: BTreeSet<T>,
     missing: BTreeSet<String>,
-    /// Most items that are wanted; of each selection and shard no more are asked for.
+    /// Maximum number of items. No selection or shard is asked for more.
     limit: usize,
     truncated: bool,
-    /// Holds what was found.
+    /// The memory reservation of the items.
     budget: Arc<SampleBudget>,
 }
 
@@ -264,7 +265,7 @@ impl<'a, T: Ord + Send + 'static> Found<'a, T> {
         Ok(())
     }
 
-    /// `asked`: of how many shards.
+    /// Adds the items of one selection. `shards` is the number of shards that were asked.
     fn add(
         &mut self,
         answer: Result<ReadAnswer<Listed<T>>, ReadError>,
@@ -278,7 +279,7 @@ impl<'a, T: Ord + Send + 'static> Found<'a, T> {
         Ok(())
     }
 
-    /// The answer. `write` writes one item.
+    /// Builds the response. `write` writes one item.
     fn finish(self, write: fn(&mut String, &T)) -> Response {
         let mut warnings = Vec::new();
         let mut items: Vec<T> = self.items.into_iter().collect();
@@ -291,8 +292,8 @@ impl<'a, T: Ord + Send + 'static> Found<'a, T> {
     }
 }
 
-/// What an answer does not cover. Returns an error if nothing was answered, or if the client accepts only
-/// complete answers.
+/// The warnings about what a response does not cover. Returns an error if no shard responded, or if the
+/// client accepts only complete results.
 pub(super) fn missing(
     params: &Params,
     completeness: &Completeness,
@@ -306,7 +307,7 @@ pub(super) fn missing(
     Ok(missing)
 }
 
-/// `partial_response=false`, as in Thanos: an incomplete answer is an error.
+/// With `partial_response=false`, an incomplete result is an error, as in Thanos.
 fn check_wanted(params: &Params, missing: &[String]) -> Result<(), ApiError> {
     if missing.is_empty() || params.get("partial_response") != Some("false") {
         return Ok(());

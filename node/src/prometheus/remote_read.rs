@@ -26,15 +26,15 @@ use crate::api::params::Params;
 use crate::life::Serving;
 use crate::read_path::{describe_missing, describe_restore, describe_unread};
 
-/// Largest request, compressed and not: it holds matchers and times only.
+/// Maximum size of a request, compressed or not. It holds only matchers and times.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 const SAMPLES: i32 = 0;
 const STREAMED_XOR_CHUNKS: i32 = 1;
 const STREAM_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
-/// Chunks of one frame; of 120 samples, they stay well below the customary 1 MiB.
+/// Maximum number of chunks per frame. With 120 samples each, a frame stays well below the usual 1 MiB.
 const FRAME_CHUNKS_MAX: usize = 500;
 
-/// Answers in the first response type of the client's list that is supported; without a list, in samples.
+/// Responds in the first supported response type of the client's list, or with samples if there is no list.
 pub(crate) async fn read(
     State(queries): State<Queries>,
     Tenant(tenant): Tenant,
@@ -66,7 +66,8 @@ pub(crate) async fn read(
         let mut all = Vec::new();
         for matchers in filters.apply(&matchers).collect::<Vec<_>>() {
             let (series, missing) = select(&serving, &tenant, query, matchers, &budget).await?;
-            // The protocol has no place for warnings: an incomplete answer is an error, unless the client has asked for one.
+            // The protocol has no place for warnings, so an incomplete result is an error unless the client
+            // asks for a partial response.
             if let Some(text) = missing.filter(|_| !takes_part) {
                 return Err(ApiError::unavailable(text));
             }
@@ -79,7 +80,7 @@ pub(crate) async fn read(
     Ok(if form == STREAMED_XOR_CHUNKS { streamed(results, budget) } else { sampled(&results) })
 }
 
-/// The series, and what is missing of them.
+/// The series of one query, and a message if they are incomplete.
 async fn select(
     Serving { cluster, coordinator, .. }: &Serving,
     tenant: &saturn_replication::Tenant,
@@ -106,7 +107,7 @@ async fn select(
     let missing =
         describe_missing(&answer.completeness).into_iter().next().or_else(|| describe_unread(&answer.value));
     let missing = missing.or_else(|| describe_restore(cluster, &selection));
-    // Kept samples come by whole periods.
+    // Downsampled data is read in whole periods, so trim it to the range.
     let within = |series: SeriesColumns| {
         let is_whole = series.left_out.is_empty() && series.histograms.left_out.is_empty();
         if is_whole { series } else { series.between(first_ms, last_ms) }
@@ -138,7 +139,7 @@ fn sampled(results: &[Vec<SeriesColumns>]) -> Response {
     (StatusCode::OK, headers, body).into_response()
 }
 
-/// Frames are made as the client reads them. `budget` holds the results until then.
+/// Encodes frames as the client reads them. `budget` accounts for the results until then.
 fn streamed(results: Vec<Vec<SeriesColumns>>, budget: Arc<SampleBudget>) -> Response {
     let frames = results.into_iter().zip(0..).flat_map(|(all, query_index)| {
         all.into_iter().flat_map(move |series| frames_of(&series, query_index))

@@ -1,4 +1,4 @@
-//! Series, samples and exemplars as Prometheus's JSON.
+//! Encodes series, samples and exemplars as Prometheus's JSON.
 
 use axum::response::Response;
 use saturn_model::{Exemplar, Histogram, Labels, SeriesColumns, TakenMemory};
@@ -6,7 +6,8 @@ use saturn_promql::{SampleValue, Value, VectorSample, format_value, histogram_bu
 
 use crate::api::answer::{Warnings, success, success_of_many, to_json};
 
-/// A query's result as Prometheus writes it: `{"resultType":...,"result":...,"stats":...}`. `memory` holds the result.
+/// The response for a query result: `{"resultType":...,"result":...,"stats":...}`. `memory` accounts for the
+/// result.
 pub(crate) fn success_of_query(
     value: Value,
     stats: Option<&serde_json::Value>,
@@ -68,7 +69,7 @@ fn write_series(out: &mut String, series: &SeriesColumns) {
     out.push('}');
 }
 
-/// A key and its samples; nothing if there are none.
+/// Writes a key and its samples, or nothing if there are none.
 fn write_points<'a, T: 'a>(
     out: &mut String,
     key: &str,
@@ -139,17 +140,17 @@ fn write_time(out: &mut String, timestamp_ms: i64) {
     if timestamp_ms < 0 {
         out.push('-');
     }
-    // An answer may have millions of them, and `write!` takes longer than all else here.
+    // A response may have millions of timestamps, and `write!` would dominate its encoding time.
     let (seconds, ms) = (timestamp_ms.unsigned_abs() / 1000, timestamp_ms.unsigned_abs() % 1000);
     out.push_str(itoa::Buffer::new().format(seconds));
     if ms > 0 {
-        // A thousand more, for the zeros in front.
+        // Adding 1000 gives the leading zeros.
         out.push('.');
         out.push_str(&itoa::Buffer::new().format(1000 + ms)[1..]);
     }
 }
 
-/// A text in quotes.
+/// Writes a JSON string.
 fn write_text(out: &mut String, text: &str) {
     if text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\') {
         out.push('"');
@@ -160,7 +161,7 @@ fn write_text(out: &mut String, text: &str) {
     }
 }
 
-/// An item of a list of texts.
+/// Writes one item of a list of strings.
 #[expect(clippy::ptr_arg, reason = "the items of the list are strings")]
 pub(crate) fn write_string(out: &mut String, text: &String) {
     write_text(out, text);
@@ -188,7 +189,7 @@ mod tests {
     use crate::api::answer::PIECE_BYTES;
     use saturn_model::{Buckets, Memory, TimestampMs};
 
-    /// The data of an answer.
+    /// The `data` of the response for a value.
     async fn written(value: Value) -> String {
         let memory = Memory::unlimited().take_nothing();
         let response = success_of_query(value, None, &Warnings::default(), memory);

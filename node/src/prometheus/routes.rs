@@ -1,4 +1,4 @@
-//! The endpoints of Prometheus's API.
+//! The routes of the Prometheus-compatible query API.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub(crate) fn routes(queries: Queries) -> Router {
             get(cardinality::label_values).post(cardinality::label_values),
         )
         .route("/federate", get(federate::federate));
-    // Remote-read reads its body itself, and has its own compression.
+    // Remote read reads its body itself, and has its own compression.
     let remote_read = post(remote_read::read).layer(DefaultBodyLimit::disable());
     let counted = middleware::from_fn_with_state(Arc::clone(&queries.quotas), count);
     let reading = small(reading).route("/api/v1/read", remote_read).layer(counted);

@@ -1,4 +1,5 @@
-//! `trace=1`: where the time of a query went, on all nodes, as a tree in the format of VictoriaMetrics.
+//! Query tracing with `trace=1`: the spans of a query on all nodes, as a tree in the format of
+//! VictoriaMetrics.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use tracing::Span;
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 
-/// A query that is traced because its parameters say so.
+/// The trace of a query that asked for one.
 pub(super) struct Trace {
     pub(super) span: Span,
     begun: Instant,
@@ -26,7 +27,7 @@ impl Trace {
         }
     }
 
-    /// The tree of what has ended by now.
+    /// Builds the tree of the spans that have ended.
     pub(super) async fn tree(self, cluster: &Cluster) -> Value {
         let took = self.begun.elapsed();
         let (trace, id) = spans::ids(&self.span);
@@ -40,7 +41,7 @@ fn tree(text: &str, (id, took): (u64, Duration), mut spans: Vec<peer::Span>) -> 
     for span in &spans {
         parts.entry(span.parent).or_default().push(span);
     }
-    // Taken out, so that a span cannot be a part of itself.
+    // Children are removed from the map, so that a span cannot be its own descendant.
     written(text, took.as_secs_f64() * 1000.0, parts.remove(&id), &mut parts)
 }
 

@@ -1,4 +1,4 @@
-//! What a tenant or a key has of one good on this node.
+//! Token bucket for one tenant or API key and one resource on this node.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,18 +7,18 @@ use std::time::{Duration, Instant};
 use saturn_model::{Limits, TenantId};
 use serde::{Deserialize, Serialize};
 
-/// Queries that may be saved up, as seconds of the rate.
+/// The burst of the query rate limit, in seconds of the rate.
 const QUERIES_SAVED_SECONDS: u64 = 10;
-/// Whoever is offered less than this part of its rate need not tell the others.
+/// Demand below this fraction of the rate is not reported to other nodes.
 const WORTH_TELLING: f64 = 0.01;
-/// From this part of a rate on, the nodes divide it.
+/// From this fraction of the rate on, the nodes divide the limit among themselves.
 const NEAR_LIMIT: f64 = 0.8;
-/// Each node allows at least this part, so that a sender can change its node.
+/// Each node allows at least this fraction of the limit, so that a client can switch nodes.
 const SHARE_MIN: f64 = 0.05;
-/// An account is forgotten after so long without a request.
+/// A bucket is removed after this long without a request.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
 
-/// What is counted.
+/// A rate-limited resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Good {
     Samples,
@@ -26,7 +26,7 @@ pub(crate) enum Good {
 }
 
 impl Good {
-    /// The setting that limits it.
+    /// The name of the setting that limits the resource.
     pub(super) fn limit(self) -> &'static str {
         match self {
             Self::Samples => "write_rate_max",
@@ -42,16 +42,16 @@ impl Good {
     }
 }
 
-/// Whose account it is.
+/// The tenant or API key that a limit applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Payer {
     Tenant(TenantId),
-    /// By its id.
+    /// The id of an API key.
     Key(String),
 }
 
 impl Payer {
-    /// Its name as that of a tenant: the id of a key could be one.
+    /// The subject's name as a tenant id, for choosing a shard. A key id is a valid tenant id.
     pub(crate) fn as_tenant(&self) -> TenantId {
         match self {
             Self::Tenant(tenant) => tenant.clone(),
@@ -69,12 +69,12 @@ impl fmt::Display for Payer {
     }
 }
 
-/// What a payer may have.
+/// A rate and its burst.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Allowance {
-    /// In each second.
+    /// Units per second.
     pub(super) rate: f64,
-    /// What it may save up.
+    /// The capacity of the bucket.
     saved: f64,
 }
 
@@ -89,7 +89,7 @@ impl Allowance {
         Self { rate: rate as f64, saved: saved as f64 }
     }
 
-    /// `None`: this key has no limit of its own.
+    /// The limit of an API key, or `None` if it has none of its own.
     pub(super) fn of_key(settings: &BTreeMap<String, u64>, good: Good) -> Option<Self> {
         let rate = *settings.get(good.limit())?;
         let saved = match good {
@@ -100,22 +100,22 @@ impl Allowance {
     }
 }
 
-/// See the module's description.
+/// A token bucket whose balance may become negative.
 #[derive(Debug)]
 pub(super) struct Account {
-    /// What is saved up; less than nothing is debt.
+    /// The available tokens.
     balance: f64,
     allowance: Allowance,
-    /// When it last earned something.
+    /// The time of the last refill.
     earned: Instant,
-    /// The part of the cluster's limit that this node allows.
+    /// The fraction of the cluster's limit that this node allows.
     share: f64,
-    /// What was asked for since `told`, refused or not.
+    /// The amount requested since `reported`, including rejected requests.
     offered: f64,
     told: Instant,
-    /// What a request takes, roughly.
+    /// Moving average of the amount per request.
     typical: f64,
-    /// When the last request came.
+    /// The time of the last request.
     used: Instant,
 }
 
@@ -134,7 +134,7 @@ impl Account {
         }
     }
 
-    /// Whether the payer may go on, or the seconds until then.
+    /// Admits a request, or returns the number of seconds to wait.
     pub(super) fn admit(&mut self, allowance: Allowance, now: Instant) -> Result<(), f64> {
         self.allowance = allowance;
         let rate = allowance.rate * self.share;
@@ -158,7 +158,7 @@ impl Account {
         now.duration_since(self.used) > FORGOTTEN_AFTER
     }
 
-    /// What was offered per second since the last call, if that matters.
+    /// The demand per second since the last call, if it is significant.
     pub(super) fn take_offered(&mut self, now: Instant) -> Option<f64> {
         let seconds = now.duration_since(self.told).as_secs_f64().max(0.001);
         let per_second = std::mem::take(&mut self.offered) / seconds;
@@ -170,7 +170,7 @@ impl Account {
         Some(per_second)
     }
 
-    /// So much per second is offered here, and so much to all nodes.
+    /// Sets the share from the demand per second on this node and on all nodes.
     pub(super) fn share(&mut self, here: f64, total: f64) {
         let is_near = total > self.allowance.rate * NEAR_LIMIT;
         self.share = if is_near { (here / total).clamp(SHARE_MIN, 1.0) } else { 1.0 };
@@ -183,7 +183,7 @@ mod tests {
 
     const ALLOWANCE: Allowance = Allowance { rate: 10.0, saved: 100.0 };
 
-    /// Sends requests of 5 every tenth of a second for so long; how much was taken.
+    /// Sends a request of 5 units every 100 ms, and returns the accepted amount.
     fn flood(account: &mut Account, from: Instant, seconds: u32) -> f64 {
         let mut taken = 0.0;
         for tenth in 0..seconds * 10 {

@@ -1,4 +1,4 @@
-//! What operators see of tenants: how much they send and ask, and what is refused.
+//! Per-tenant metrics: samples, queries and rejections.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -26,30 +26,30 @@ struct LimitLabels {
     limit: String,
 }
 
-/// What was counted of a tenant since the minute before.
+/// A tenant's usage since it was last recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counted {
     pub(crate) samples: u64,
     pub(crate) queries: u64,
     pub(crate) read_samples: u64,
-    /// By limit.
+    /// Rejections, by limit name.
     pub(crate) refused: BTreeMap<String, RefusedCount>,
 }
 
-/// Counts by tenant. Clones share them.
+/// The counters of all tenants. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TenantMetrics(Arc<Mutex<HashMap<TenantId, Counts>>>);
 
-/// What this node has counted of a tenant.
+/// The counters of one tenant on this node.
 #[derive(Debug, Default)]
 struct Counts {
     samples: u64,
     queries: u64,
-    /// By limit.
+    /// Rejected requests and samples, by limit name.
     refused_requests: BTreeMap<String, u64>,
     refused_samples: BTreeMap<String, u64>,
     read_samples: u64,
-    /// What is not written down yet.
+    /// The usage that has not been recorded yet.
     recent: Counted,
 }
 
@@ -68,7 +68,7 @@ impl TenantMetrics {
         change(tenants.get_mut(tenant).expect("it is there"));
     }
 
-    /// A tenant has got something.
+    /// Counts accepted samples or queries.
     pub(super) fn count(&self, tenant: &TenantId, good: Good, amount: u64) {
         self.change(tenant, |counts| match good {
             Good::Samples => {
@@ -82,7 +82,7 @@ impl TenantMetrics {
         });
     }
 
-    /// A query has read samples.
+    /// Counts the samples that a query has read.
     pub(super) fn count_read(&self, tenant: &TenantId, samples: u64) {
         self.change(tenant, |counts| {
             counts.read_samples += samples;
@@ -90,7 +90,7 @@ impl TenantMetrics {
         });
     }
 
-    /// What was counted since the last call.
+    /// Returns the usage since the last call.
     pub(super) fn take_counted(&self) -> Vec<(TenantId, Counted)> {
         let mut tenants = self.0.lock();
         let counted = tenants.iter_mut().map(|(tenant, counts)| (tenant, std::mem::take(&mut counts.recent)));
@@ -98,7 +98,7 @@ impl TenantMetrics {
         counted.map(|(tenant, counted)| (tenant.clone(), counted)).collect()
     }
 
-    /// A request was refused.
+    /// Counts a rejected request.
     pub(super) fn refuse(&self, tenant: &TenantId, limit: &str) {
         self.change(tenant, |counts| {
             *counts.refused_requests.entry(limit.to_owned()).or_default() += 1;
@@ -106,7 +106,7 @@ impl TenantMetrics {
         });
     }
 
-    /// Samples of new series were refused.
+    /// Counts rejected samples of new series.
     pub(super) fn refuse_samples(&self, tenant: &TenantId, limit: &str, samples: u64) {
         self.change(tenant, |counts| {
             *counts.refused_samples.entry(limit.to_owned()).or_default() += samples;
@@ -114,7 +114,7 @@ impl TenantMetrics {
         });
     }
 
-    /// Forgets the other tenants.
+    /// Removes the counters of inactive tenants.
     pub(super) fn keep(&self, is_there: impl Fn(&TenantId) -> bool) {
         self.0.lock().retain(|tenant, _| is_there(tenant));
     }

@@ -1,4 +1,4 @@
-//! Which metrics queries and rules have read, so that those that nobody reads can be found.
+//! Tracks which metrics queries and rules read, so that unused metrics can be found.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -6,27 +6,28 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use saturn_model::TenantId;
 
-/// A metric is written down once in such a time, however often it is read.
+/// A metric is recorded once per interval, however often it is read.
 const TOLD_EVERY: Duration = Duration::from_secs(3600);
-/// Most metrics of a tenant that are remembered. More are written down more often.
+/// Maximum number of tracked metrics per tenant. Beyond it, metrics are recorded more often.
 const METRICS_MAX: usize = 100_000;
 
-/// See the module's description.
+/// The metric names that each tenant has queried.
 #[derive(Default)]
 pub(crate) struct Reads(Mutex<HashMap<TenantId, OfTenant>>);
 
 struct OfTenant {
     since: Instant,
-    /// Written down since then.
+    /// The names that have been recorded in this interval.
     told: HashSet<String>,
-    /// To be written down.
+    /// The names that have not been recorded yet.
     new: HashSet<String>,
 }
 
 impl Reads {
-    /// A query has found series of these metrics. Names that only stand in queries do not count: they have no end.
+    /// Notes the metrics whose series a query returned. Names that only appear in queries are ignored,
+    /// because their number is unbounded.
     pub(crate) fn note<'a>(&self, tenant: &TenantId, metrics: impl Iterator<Item = &'a str>) {
-        // Series are sorted, so those of a metric mostly follow each other.
+        // Series are sorted, so those of one metric are mostly adjacent.
         let mut metrics: Vec<&str> = metrics.collect();
         metrics.dedup();
         if metrics.is_empty() {
@@ -48,7 +49,7 @@ impl Reads {
         }
     }
 
-    /// What is to be written down.
+    /// Returns the names that have not been recorded yet.
     pub(crate) fn take(&self) -> Vec<(TenantId, String)> {
         let mut taken = Vec::new();
         for (tenant, of) in &mut *self.0.lock() {

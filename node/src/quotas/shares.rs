@@ -1,4 +1,4 @@
-//! What is offered to all nodes together, as they tell the owner of a shard.
+//! The cluster-wide demand for a rate limit, as the nodes report it to the leader of a shard.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{Good, Payer};
 
-/// Time between two comparisons.
+/// Time between two reports.
 pub(crate) const COMPARED_EVERY: Duration = Duration::from_secs(3);
-/// What a node said counts for so long.
+/// How long a report is valid.
 const VALID_FOR: Duration = Duration::from_secs(8);
 
-/// How much of a good a payer offers per second.
+/// The rate at which a subject requests a resource from one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Offer {
     pub(crate) payer: Payer,
@@ -22,15 +22,15 @@ pub(crate) struct Offer {
     pub(crate) per_second: f64,
 }
 
-/// What each node has said last, and when.
+/// The latest report of each node, with its time.
 type ByNode = HashMap<NodeId, (Instant, f64)>;
 
-/// See the module's description.
+/// The reports that this node has received as a shard leader.
 #[derive(Default)]
 pub(crate) struct Offers(Mutex<HashMap<(Payer, Good), ByNode>>);
 
 impl Offers {
-    /// Takes what a node says. Returns what is offered to all nodes together, in the same order.
+    /// Records a node's report. Returns the total demand on all nodes, in the same order.
     pub(crate) fn compare(&self, node: &NodeId, offers: Vec<Offer>) -> Vec<f64> {
         let now = Instant::now();
         let mut all = self.0.lock();

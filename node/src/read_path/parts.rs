@@ -1,4 +1,5 @@
-//! Parts of aggregations that other nodes compute, because they have the shards. What comes back are groups, not samples.
+//! Aggregation pushdown: a node that holds the shards computes a partial aggregate, and returns groups
+//! instead of samples.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,14 +15,14 @@ use saturn_ring::NodeId;
 use serde::{Deserialize, Serialize};
 use tracing::{Instrument as _, info_span};
 
-/// Bytes of an answer that are sent at once.
+/// Chunk size of a response.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// An aggregation of the selected series in some shards.
+/// A request to aggregate the selected series of some shards.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Part {
     pub(crate) selection: Selection,
-    /// Those of the selection.
+    /// The evaluation windows of the selection, which it does not serialize itself.
     pub(crate) windows: Option<Windows>,
     pub(crate) aggregate: SelectorAggregate,
     pub(crate) shards: BTreeSet<ShardId>,
@@ -29,24 +30,25 @@ pub(crate) struct Part {
     /// Version of the member list by which the shards were chosen.
     pub(crate) members: u64,
     pub(crate) age_max: Duration,
-    /// The tenant's number of shards for writes, if other nodes aggregate some of its shards. The part fails if it finds a series
-    /// in a shard that writes would not choose.
+    /// The tenant's shuffle shard size for writes, if other nodes aggregate some of its shards. The request
+    /// fails if it finds a series in a shard that writes would not choose.
     #[serde(default)]
     pub(crate) written_shards: Option<u16>,
 }
 
-/// What came of it.
+/// The partial aggregate of a [`PushdownRequest`].
 #[derive(Serialize, Deserialize)]
 struct Found {
-    /// Who was read.
+    /// The nodes whose replicas were read.
     nodes: BTreeSet<NodeId>,
     groups: Vec<u8>,
-    /// Confirms the check of [`Part::written_shards`]. Version 0.2.0 does not check, and its responses fail to decode for lack of this
-    /// field. It must stay behind the others, where that version ignores it.
+    /// Confirms the check of [`PushdownRequest::written_shards`]. Version 0.2.0 does not check, and its
+    /// responses fail to decode for lack of this field. It must stay behind the others, where that version
+    /// ignores it.
     written_shards: Option<u16>,
 }
 
-/// Has another node compute a part. `None`: the shards must be read in the normal way.
+/// Has another node compute a partial aggregate. `None` means that the shards must be read normally.
 pub(crate) async fn ask(
     cluster: &Cluster,
     node: &NodeId,
@@ -70,7 +72,7 @@ pub(crate) async fn ask(
     PartialGroups::from_bytes(&groups, &part.aggregate)
 }
 
-/// The answer for whoever asked for a part.
+/// Encodes the response to a request.
 pub(crate) fn answer(part: &Part, moment: &Moment, groups: &PartialGroups) -> Option<PeerAnswer> {
     let found =
         Found { nodes: moment.read(), groups: groups.to_bytes(), written_shards: part.written_shards };

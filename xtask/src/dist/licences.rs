@@ -1,4 +1,5 @@
-//! The licences of all that is compiled into the programs: crates, the C libraries in them, and the scripts of the pages.
+//! Collects the licences of everything that is compiled into the programs: crates, their C libraries, and the
+//! scripts of the web UI.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -14,14 +15,14 @@ Saturn contains the software below. The source of each crate is at https://crate
 Where its authors offer a choice with the GPL, as those of RocksDB and zstd do, Saturn takes the other licence.
 
 ";
-/// What the build of the pages writes. A Saturn without pages has none.
+/// The licence file that the build of the web UI writes. It is missing if the UI was not built.
 const OF_PAGES: &str = "ui/dist/pages/ui/licences.txt";
 const LINKED: &str =
     "tree --locked -p saturn-node -p saturn-ctl -p saturn-agent --edges normal,no-proc-macro --prefix none";
 const FILES: &str =
     "-maxdepth 4 -type f ( -iname licen[cs]e* -o -iname copying* -o -iname notice* ) ! -name *.rs";
 
-/// A list of the crates, then each text once.
+/// Returns a list of the crates, followed by each distinct licence text.
 pub(crate) fn collect(root: &Path) -> Result<String> {
     let linked = run(Command::new("cargo").args(LINKED.split(' ')).current_dir(root))?;
     let linked: BTreeSet<&str> = linked.lines().collect();

@@ -1,4 +1,4 @@
-//! The README of the Helm chart lists all values, as `values.yaml` describes them.
+//! Checks that the README of the Helm chart lists all values, as `values.yaml` describes them.
 
 use std::path::Path;
 

@@ -1,16 +1,16 @@
-//! No two modules of a crate import each other, directly or through others: whoever reads one never comes back to it.
+//! Checks that the modules of a crate have no import cycles.
 //!
-//! It reads paths that begin with `crate`, `super` or `self`, as text. What a crate's root exports again counts as an
-//! import of the module that has it. A module's tests may import what they like.
+//! The check reads paths that start with `crate`, `super` or `self`, as text. An item that the crate root
+//! re-exports counts as an import of the module that defines it. Test modules are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Finding;
 
-/// A folder whose modules may still import each other.
+/// A directory whose modules may import each other.
 const EXCEPT: &str = "promql/src/eval";
 
-/// A module by its names, from the crate's root.
+/// A module path from the crate root.
 type Module = Vec<String>;
 
 /// Collects the sources of the workspace, crate by crate.
@@ -18,7 +18,7 @@ type Module = Vec<String>;
 pub(super) struct Crates(BTreeMap<String, BTreeMap<Module, (String, String)>>);
 
 impl Crates {
-    /// Takes a file into account, if it is a module.
+    /// Adds a file, if it is a module.
     pub(super) fn add(&mut self, path: &str, text: &str) {
         let Some((folder, file)) = path.split_once("/src/") else { return };
         let Some(name) = file.strip_suffix(".rs") else { return };
@@ -35,7 +35,7 @@ impl Crates {
         self.0.entry(folder.to_owned()).or_default().insert(module, (path.to_owned(), code));
     }
 
-    /// One finding for each circle.
+    /// Returns one finding for each cycle.
     pub(super) fn check(&self) -> Vec<Finding> {
         self.0.values().flat_map(circles).collect()
     }
@@ -53,7 +53,7 @@ fn circles(modules: &BTreeMap<Module, (String, String)>) -> Vec<Finding> {
         });
         imports.insert(module, found.collect());
     }
-    // What imports nothing that is left, or is imported by nothing that is left, is in no circle.
+    // A module that imports no remaining module, or that none of them imports, is in no cycle.
     loop {
         let imported: BTreeSet<&Module> = imports.values().flatten().copied().collect();
         let in_none: Vec<&Module> = imports
@@ -77,7 +77,7 @@ fn circles(modules: &BTreeMap<Module, (String, String)>) -> Vec<Finding> {
     first.map(|path| Finding::new(path, 1, text)).into_iter().collect()
 }
 
-/// Names that the root exports again, with where they are.
+/// The names that the crate root re-exports, with their modules.
 fn exports(root: &str) -> BTreeMap<String, Module> {
     let mut exports = BTreeMap::new();
     for statement in root.split(';').filter_map(|statement| statement.split("pub use ").nth(1)) {
@@ -103,7 +103,7 @@ fn paths(code: &str) -> Vec<Module> {
     found
 }
 
-/// The paths of `a::{b, c::{d, e}}`, which `text` begins with.
+/// Expands the use tree `a::{b, c::{d, e}}` at the start of `text`.
 fn expand(before: &[String], text: &str, found: &mut Vec<Module>) {
     let mut path = before.to_vec();
     let mut rest = text.trim_start();
@@ -147,7 +147,7 @@ fn parts(text: &str) -> Vec<&str> {
     parts
 }
 
-/// The same path from the crate's root.
+/// Resolves a relative path from the crate root.
 fn absolute(module: &[String], path: Module) -> Module {
     let ups = path.iter().take_while(|name| *name == "super").count();
     let base = match path[0].as_str() {

@@ -1,10 +1,10 @@
-//! A path that a document names exists, and so does the heading that it links to.
+//! Checks that the paths in documents exist, and so do the headings that links point to.
 //!
-//! Two things count as a path: the target of a relative link, and a span in backticks that looks like
-//! a file or folder of the repository. Placeholders (`docs/adr/NNNN-*.md`), things outside the
-//! repository (`./bin/saturn`, `data/LOCK`) and code blocks do not count.
+//! Two things count as a path: the target of a relative link, and a span in backticks that looks like a file
+//! or directory of the repository. Placeholders (`docs/adr/NNNN-*.md`), things outside the repository
+//! (`./bin/saturn`, `data/LOCK`) and code blocks do not count.
 //!
-//! `docs/` is also a site: its table of contents has each page, and no link leaves it.
+//! `docs/` is also published as a site: its table of contents must list each page, and no link may leave it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +53,7 @@ pub(super) fn check(documents: &BTreeMap<&str, String>, files: &BTreeSet<String>
     findings
 }
 
-/// Why a link leads nowhere, if it does.
+/// Checks a link, and returns the reason if it is broken.
 fn follow(
     from: &str,
     link: &str,
@@ -74,7 +74,7 @@ fn follow(
     }
 }
 
-/// What GitHub and mdBook make of the headings.
+/// The anchors that GitHub and mdBook generate for the headings.
 fn anchors(text: &str) -> impl Iterator<Item = String> {
     let headings = Parser::new(text)
         .into_offset_iter()
@@ -85,20 +85,20 @@ fn anchors(text: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Whether a span in backticks means a file or folder of the repository.
+/// Whether a span in backticks looks like a file or directory of the repository.
 fn looks_like_path(span: &str, files: &BTreeSet<String>) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-./".contains(c);
     let Some((first, rest)) = span.split_once('/') else { return false };
     if first.is_empty() || first == "." || !span.chars().all(plain) {
         return false;
     }
-    // A folder is written with its slash; `rate/increase` or `text/plain` are no paths.
+    // A directory is written with a trailing slash; `rate/increase` and `text/plain` are not paths.
     let has_file_name = rest.rsplit('/').next().is_some_and(|name| name.contains('.'));
     let is_source = SOURCE_SUFFIXES.iter().any(|suffix| span.ends_with(suffix));
     is_source || ((span.ends_with('/') || has_file_name) && is_folder(first, files))
 }
 
-/// The path of `target`, seen from the file `from`, if it is a file or a folder that holds files.
+/// Resolves `target` relative to the file `from`, if it is a file or a non-empty directory.
 fn find(from: &str, target: &str, files: &BTreeSet<String>) -> Option<String> {
     let mut parts: Vec<&str> = from.split('/').collect();
     parts.pop();

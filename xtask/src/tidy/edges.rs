@@ -1,6 +1,7 @@
-//! Dependencies point one way: the table of the crates, and the homes of outside crates.
+//! Checks the dependencies between the workspace's crates, and which crates may use certain external
+//! libraries.
 //!
-//! The table says what a crate *may* use. A missing edge is no finding; an edge that the table lacks is,
+//! The table lists what a crate *may* use. An unused edge is fine; an edge that the table lacks is a finding,
 //! and so is a crate without a row.
 
 use std::path::Path;
@@ -10,7 +11,7 @@ use cargo_metadata::{Dependency, DependencyKind, Metadata, MetadataCommand, Pack
 
 use super::Finding;
 
-/// A workspace crate by its folder, and the workspace crates that it may depend on.
+/// Each workspace crate by its directory, and the workspace crates that it may depend on.
 const EDGES: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("proto", &["model"]),
@@ -48,10 +49,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ("test-support", &[]),
 ];
 
-/// An outside crate, and the only folders that may name it.
+/// External crates, each with the only workspace crates that may use it.
 const ONLY_IN: &[(&str, &[&str])] = &[
     ("rocksdb", &["storage"]),
-    // Tests play a collector of spans.
+    // Tests implement a span collector.
     ("tonic", &["cluster", "proto", "chaos-tests"]),
     ("tonic-prost", &["proto"]),
     ("openraft", &["cluster"]),
@@ -63,7 +64,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("axum", &["node", "benches", "chaos-tests"]),
 ];
 
-/// An outside crate, and the folders that must not name it.
+/// External crates, each with the workspace crates that must not use it.
 const NEVER_IN: &[(&str, &[&str])] = &[
     ("tokio", &["ring", "model", "promql"]),
     ("reqwest", &["ring", "model", "promql", "storage", "replication", "query-frontend"]),
@@ -127,7 +128,7 @@ fn allowed_edges(folder: &str) -> Option<&'static [&'static str]> {
     EDGES.iter().find(|(name, _)| *name == folder).map(|(_, allowed)| *allowed)
 }
 
-/// Judges one dependency, inside the workspace or outside.
+/// Checks one dependency, inside the workspace or external.
 fn check_edge(edge: &Edge<'_>) -> Option<Finding> {
     let Edge { manifest, line, folder, dependency } = *edge;
     if let Some(target) = dependency.strip_prefix("saturn-") {

@@ -1,13 +1,13 @@
-//! What every source file must and must not contain, and how long it may be.
+//! Checks the required and forbidden contents of source files, and their length.
 //!
-//! The forbidden words are put together from halves below, so that this file does not find itself.
+//! The forbidden words are concatenated from halves below, so that this file does not match itself.
 
 use super::Finding;
 
 /// Longest Rust file, in lines that are not tests.
 const SOURCE_LINES_MAX: usize = 800;
 
-/// Marks of unfinished work: an issue is the place for them.
+/// Markers of unfinished work, which belongs in an issue.
 const UNFINISHED: &[&str] = &[concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X")];
 
 /// A macro that compiles and then panics.
@@ -37,7 +37,7 @@ pub(super) fn check(path: &str, text: &str, ratchet: &mut Ratchet) -> Vec<Findin
     findings
 }
 
-/// A file says first what it is for.
+/// Checks that a file starts with a module comment.
 fn check_opening(path: &str, text: &str) -> Option<Finding> {
     let opens = text
         .lines()
@@ -48,7 +48,7 @@ fn check_opening(path: &str, text: &str) -> Option<Finding> {
 
 fn check_line(path: &str, number: usize, line: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
-    // Prose may speak of these words; code must not carry them.
+    // Prose may mention these words; code must not contain them.
     if !path.ends_with(".md") {
         for word in UNFINISHED.iter().filter(|word| contains_word(line, word)) {
             findings.push(Finding::new(
@@ -160,7 +160,7 @@ impl Ratchet {
         ratchet
     }
 
-    /// Judges the size of one file.
+    /// Checks the size of one file.
     fn judge(&mut self, path: &str, lines: usize) -> Option<Finding> {
         let Some(entry) = self.entries.iter_mut().find(|entry| entry.path == path) else {
             return (lines > SOURCE_LINES_MAX).then(|| {
@@ -186,7 +186,7 @@ impl Ratchet {
         }
     }
 
-    /// Entries of the list that no file answers to, and lines that are no entries.
+    /// The entries of the list that match no file, and its malformed lines.
     pub(super) fn leftovers(self) -> Vec<Finding> {
         let unseen = self.entries.into_iter().filter(|entry| !entry.seen);
         let gone = unseen.map(|entry| {

@@ -1,4 +1,4 @@
-//! The page to which links in notifications lead. Opening it changes nothing: mail servers open links, too.
+//! The page that acknowledgement links open. A `GET` changes nothing, because mail servers also open links.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::api::error::ApiError;
 use crate::api::params::Params;
 
 const PAGE: &str = include_str!("acknowledge.html");
-/// The page has no scripts, and shows itself to no other site.
+/// Content security policy: no scripts, and no embedding in other sites.
 const POLICY: &str =
     "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'";
 
@@ -24,7 +24,7 @@ fn link(params: &Params) -> Result<&str, ApiError> {
     params.get("link").ok_or_else(|| ApiError::parameter("link", "it is missing"))
 }
 
-/// `GET /-/acknowledge`: the alerts that the link is about, and a form.
+/// `GET /-/acknowledge`: the alerts of the link, and a form.
 pub(super) async fn show(
     State(alerting): State<Arc<Alerting>>,
     params: Params,
@@ -48,7 +48,7 @@ pub(super) async fn show(
     Ok((headers, page).into_response())
 }
 
-/// `POST /-/acknowledge`: what the form says.
+/// `POST /-/acknowledge`: acknowledges the alerts.
 pub(super) async fn take(
     State(alerting): State<Arc<Alerting>>,
     params: Params,

@@ -1,4 +1,4 @@
-//! Alertmanager's API v2, and its configuration as Mimir and Cortex take it.
+//! Alertmanager's API v2, and the configuration API of Mimir and Cortex.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::alerting::stored::Document;
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 
-/// A desk's answer as Alertmanager would send it.
+/// Converts a reply of the tenant store to Alertmanager's response.
 fn respond(reply: Reply) -> Response {
     let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let no_store = [(CACHE_CONTROL, "no-store")];
@@ -30,7 +30,7 @@ fn respond(reply: Reply) -> Response {
     }
 }
 
-/// Reads a body as JSON; `Null` is refused as what it is by whoever looks at it.
+/// Parses a JSON body. The handler rejects `null` with its own error message.
 fn json(body: &str) -> Result<Value, Reply> {
     serde_json::from_str(body).map_err(|error| {
         let message = format!("parsing body from \"\" failed, because {error}");
@@ -38,7 +38,7 @@ fn json(body: &str) -> Result<Value, Reply> {
     })
 }
 
-/// `GET` of any page below `/api/v2`.
+/// `GET` of any path below `/api/v2`.
 pub(super) async fn page(
     State(alerting): State<Arc<Alerting>>,
     uri: Uri,
@@ -75,7 +75,7 @@ pub(super) async fn post_silence(
     }
 }
 
-/// The silence in a path, which can hold the tenant, too.
+/// The silence id in a path, which may also contain the tenant.
 #[derive(Deserialize)]
 pub(super) struct OfSilence {
     id: String,
@@ -92,7 +92,7 @@ pub(super) async fn delete_silence(
     Ok(respond(alerting.ask_desk(&tenant.id, request).await?))
 }
 
-/// The configuration: shows, takes and deletes it.
+/// The routes that get, set and delete the Alertmanager configuration.
 pub(super) fn configuration() -> MethodRouter<Arc<Alerting>> {
     get(show).post(set).delete(remove)
 }

@@ -1,4 +1,4 @@
-//! Dashboards, as Grafana's JSON: those of the tenant, and those that Saturn has.
+//! HTTP API of dashboards in Grafana's JSON format: the tenant's own, and the built-in ones.
 
 use std::sync::{Arc, LazyLock};
 
@@ -22,19 +22,19 @@ use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 
-/// Longest uid, as in Grafana.
+/// Maximum length of a uid, as in Grafana.
 const UID_BYTES_MAX: usize = 40;
 
 #[derive(Embed)]
 #[folder = "../deploy/dashboards"]
 struct Files;
 
-/// A dashboard that every tenant has.
+/// A built-in dashboard, which every tenant has.
 struct Shipped {
     uid: String,
     title: String,
     tags: Vec<String>,
-    /// The series without which it shows nothing.
+    /// A selector of the series that the dashboard requires.
     needs: String,
     text: String,
 }
@@ -52,7 +52,7 @@ static SHIPPED: LazyLock<Vec<Shipped>> = LazyLock::new(|| {
     all
 });
 
-/// A selector of the series that the first variable looks at.
+/// The selector of the series that the dashboard's first variable queries.
 fn needs(dashboard: &Value) -> Option<String> {
     let variables = dashboard["templating"]["list"].as_array()?;
     let queries = variables.iter().filter_map(|variable| variable["query"].as_str());
@@ -64,7 +64,7 @@ fn needs(dashboard: &Value) -> Option<String> {
     queries.filter_map(selector).next()
 }
 
-/// The uid, if there is one, the title and the tags.
+/// The uid, title and tags of a dashboard.
 fn about(dashboard: &Value) -> Result<(Option<String>, String, Vec<String>), ApiError> {
     let text = |name: &str| dashboard[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
     let title = text("title").ok_or_else(|| {
@@ -83,7 +83,7 @@ async fn ask<A: DeserializeOwned>(
     content(alerting.ask_desk(&tenant.0.id, Request::Dashboards(request)).await?)
 }
 
-/// People look at dashboards most when nodes are down, so a replica may answer.
+/// Reads from a replica if necessary, because dashboards are needed most when nodes are down.
 async fn read(
     alerting: &Arc<Alerting>,
     tenant: &Tenant,
@@ -104,7 +104,7 @@ fn content<A: DeserializeOwned>(Reply { status, body }: Reply) -> Result<A, ApiE
     }
 }
 
-/// `GET /api/v1/dashboards`: without their texts.
+/// `GET /api/v1/dashboards`: all dashboards, without their JSON.
 pub(super) async fn list(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
@@ -123,13 +123,13 @@ pub(super) async fn list(
     Ok(success_of(&json!({ "dashboards": all }), &warnings))
 }
 
-/// The dashboard in a path, which can hold the tenant, too.
+/// The dashboard uid in a path, which may also contain the tenant.
 #[derive(Deserialize)]
 pub(super) struct OfUid {
     uid: String,
 }
 
-/// `GET /api/v1/dashboards/{uid}`: the current version, or the one that `version` says.
+/// `GET /api/v1/dashboards/{uid}`: the current version, or the one in the parameter `version`.
 pub(super) async fn show(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
@@ -159,8 +159,8 @@ fn number(params: &Params, name: &'static str) -> Result<Option<u64>, ApiError> 
     number.map_err(|_| ApiError::parameter(name, "expected the number of a version"))
 }
 
-/// `POST /api/v1/dashboards`: Grafana's JSON, or `{"dashboard": ...}` with it, as Grafana's own API takes it. With `version`, it is
-/// refused if somebody else has changed that version.
+/// `POST /api/v1/dashboards`: Grafana's JSON, bare or wrapped in `{"dashboard": ...}` as in Grafana's API.
+/// With the parameter `version`, the request fails if the dashboard has changed since that version.
 pub(super) async fn set(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
@@ -193,7 +193,8 @@ pub(super) async fn set(
     Ok(success_of(&json!({"uid": uid, "version": version}), &Warnings::default()))
 }
 
-/// `DELETE /api/v1/dashboards/{uid}`: its versions stay. One that Saturn has is as it was at first.
+/// `DELETE /api/v1/dashboards/{uid}`: keeps the version history. A built-in dashboard returns to its original
+/// state.
 pub(super) async fn delete(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
@@ -205,7 +206,7 @@ pub(super) async fn delete(
     Ok(success_of(&json!({"uid": uid, "version": version}), &Warnings::default()))
 }
 
-/// `GET /api/v1/dashboards/{uid}/versions`: the newest first.
+/// `GET /api/v1/dashboards/{uid}/versions`: newest first.
 pub(super) async fn versions(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,

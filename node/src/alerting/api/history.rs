@@ -1,4 +1,5 @@
-//! What happened to alerts and besides, who takes care of them and is told, and what rules and configurations were before.
+//! HTTP API of the alert history, annotations, acknowledgements, routing previews and the version history of
+//! rules.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,14 +22,14 @@ use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 
-/// How far back the history goes if the request does not say it.
+/// Default time range of the history.
 const SHOWN_MS: i64 = 86_400_000;
-/// Longest text and labels of a mark.
+/// Maximum size of the text and labels of an annotation.
 const MARK_BYTES_MAX: usize = 4000;
-/// How long somebody takes care if the request does not say it.
+/// Default duration of an acknowledgement.
 const CARE_MS: i64 = 86_400_000;
 
-/// `GET /api/v1/alerts/history`: the newest events first.
+/// `GET /api/v1/alerts/history`: events, newest first.
 pub(super) async fn history(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
@@ -37,7 +38,7 @@ pub(super) async fn history(
     events(&alerting, tenant, &params, false).await
 }
 
-/// `GET /api/v1/marks`: the newest first.
+/// `GET /api/v1/annotations`: annotations, newest first.
 pub(super) async fn marks(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
@@ -46,7 +47,7 @@ pub(super) async fn marks(
     events(&alerting, tenant, &params, true).await
 }
 
-/// `POST /api/v1/marks`: `text`, `label=NAME=VALUE`, and `time`, if it was not just now.
+/// `POST /api/v1/annotations`: `text`, `label=NAME=VALUE`, and an optional `time`.
 pub(super) async fn mark(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
@@ -77,7 +78,8 @@ fn labels(params: &Params) -> Result<BTreeMap<String, String>, ApiError> {
     params.all("label").map(|text| pair(text).ok_or_else(|| wrong(text))).collect()
 }
 
-/// `GET /api/v1/alerts/route`: who is told of an alert with the labels `label=NAME=VALUE`, and when.
+/// `GET /api/v1/alerts/route`: the receivers of an alert with the labels `label=NAME=VALUE`, and when they
+/// are notified.
 pub(super) async fn route(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
@@ -118,12 +120,12 @@ async fn events(
     Ok(success_of(&data, &Warnings { missing, ..Warnings::default() }))
 }
 
-/// Until when somebody takes care.
+/// The end of an acknowledgement, from the parameter `for`.
 pub(super) fn until(alerting: &Alerting, params: &Params) -> Result<TimestampMs, ApiError> {
     Ok(TimestampMs(alerting.time().0 + params.duration_ms("for")?.unwrap_or(CARE_MS)))
 }
 
-/// `POST /api/v1/alerts/acknowledge`: `match`, `comment`, and `for`, how long.
+/// `POST /api/v1/alerts/acknowledge`: `match`, `comment`, and the duration `for`.
 pub(super) async fn acknowledge(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
@@ -147,17 +149,18 @@ pub(super) async fn acknowledge(
     }
 }
 
-/// A version of a text.
+/// One version of a rule group or configuration.
 #[derive(Serialize)]
 struct Version {
     version: u64,
     time: String,
     by: String,
-    /// None: it was deleted.
+    /// `None` if this version is a deletion.
     text: Option<String>,
 }
 
-/// `GET /api/v1/alerting/versions`: of the group that `namespace` and `group` name, or of the Alertmanager configuration.
+/// `GET /api/v1/alerting/versions`: the versions of the group named by `namespace` and `group`, or of the
+/// Alertmanager configuration.
 pub(super) async fn versions(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,

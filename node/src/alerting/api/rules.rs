@@ -1,4 +1,4 @@
-//! Rules with their states, as Prometheus shows them, and the API of Mimir and Cortex that changes them.
+//! Rules API: rules and their states in Prometheus's format, and the configuration API of Mimir and Cortex.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::ingest::delays::{Counts, late_percent};
 
-/// So many of 100 requests may be late before users are told.
+/// Percentage of late write requests from which the response carries a warning.
 const LATE_PERCENT_MAX: f64 = 1.0;
 
-/// A group of rules with what is known of it.
+/// A rule group with its evaluation state.
 struct Known {
     stored: StoredGroup,
     group: Group,
@@ -66,7 +66,7 @@ impl Alerting {
         Ok(groups.into_iter().filter_map(parsed).collect())
     }
 
-    /// The tenant's groups with their states. Those that nobody evaluates at the moment have none.
+    /// The tenant's groups with their states. A group that no node currently evaluates has an initial state.
     async fn known_groups(self: &Arc<Self>, tenant: &TenantId) -> Result<(Vec<Known>, Warnings), ApiError> {
         let (ask, only) = (Ask::States(tenant.clone()), [tenant.clone()]);
         let (groups, states, delays) = tokio::join!(
@@ -88,7 +88,7 @@ impl Alerting {
         };
         let known: Vec<Known> = groups?.into_iter().map(known).collect();
         if known.iter().all(|known| known.state.last_slot.is_some()) {
-            // Others have taken over what those evaluated who gave no answer.
+            // Other nodes have taken over the groups of the nodes that did not respond.
             warnings.clear();
         }
         if !known.is_empty() {
@@ -98,7 +98,7 @@ impl Alerting {
     }
 }
 
-/// Says that rules miss samples because these come too late, if that is so.
+/// A warning if rules miss samples that arrive too late.
 fn lateness(counts: &Counts) -> Option<String> {
     let percent = late_percent(counts);
     (percent >= LATE_PERCENT_MAX).then(|| {
@@ -133,7 +133,7 @@ pub(super) async fn alerts(
     Ok(success_of(&alerts_answer(&views), &warnings))
 }
 
-/// Groups by namespace, from those that are wanted.
+/// The tenant's groups as YAML, by namespace. `None` if there are none.
 async fn listed(
     alerting: &Arc<Alerting>,
     tenant: &TenantId,
@@ -173,26 +173,26 @@ fn no_groups() -> Response {
     plain(StatusCode::NOT_FOUND, "no rule groups found")
 }
 
-/// What Mimir and Cortex answer when a change is stored.
+/// The response of Mimir and Cortex to a stored change.
 fn accepted() -> Response {
     let body = axum::Json(serde_json::json!({"status": "success"}));
     (StatusCode::ACCEPTED, body).into_response()
 }
 
-/// The namespace in a path, which can hold the tenant, too.
+/// The namespace in a path, which may also contain the tenant.
 #[derive(Deserialize)]
 struct InNamespace {
     namespace: String,
 }
 
-/// The group in a path.
+/// The namespace and group in a path.
 #[derive(Deserialize)]
 struct OfGroup {
     namespace: String,
     group: String,
 }
 
-/// All groups of a namespace: shows and deletes them, and takes a new one.
+/// The routes that list and delete the groups of a namespace, and store a group.
 pub(super) fn namespace() -> MethodRouter<Arc<Alerting>> {
     let show = async |State(alerting): State<Arc<Alerting>>,
                       Tenant(tenant): Tenant,
@@ -227,7 +227,7 @@ async fn delete_namespace(
     Ok(if is_there { accepted() } else { plain(StatusCode::NOT_FOUND, "group namespace does not exist") })
 }
 
-/// One group: shows and deletes it.
+/// The routes that get and delete one group.
 pub(super) fn group() -> MethodRouter<Arc<Alerting>> {
     get(show_group).delete(delete_group)
 }

@@ -1,4 +1,4 @@
-//! Why an alert fired or not: a rule is evaluated again over a range of time, and each slot is explained.
+//! Explains why an alert did or did not fire, by evaluating its rule again over a time range.
 
 use std::sync::Arc;
 
@@ -20,12 +20,12 @@ use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::life::Serving;
 
-/// How far back it goes if the request does not say it.
+/// Default time range.
 const SHOWN_MS: i64 = 3_600_000;
-/// Most slots that are evaluated again.
+/// Maximum number of evaluations per request.
 const SLOTS_MAX: i64 = 2_000;
 
-/// `GET /api/v1/alerts/why`: of the alert `rule` in `namespace` and `group`.
+/// `GET /api/v1/alerts/why`: explains the alert `rule` in `namespace` and `group`.
 pub(super) async fn why(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
@@ -49,7 +49,7 @@ pub(super) async fn why(
     };
 
     let schedule = Schedule::of(&tenant.id, namespace, &group, INTERVAL_MS);
-    // The alert may have begun before what is shown.
+    // The alert may have become active before the requested range.
     let first = schedule.at_or_before(TimestampMs(start.0 - alert.for_ms - alert.keep_firing_for_ms));
     if (end.0 - first.0) / schedule.interval_ms > SLOTS_MAX {
         let text =
@@ -69,7 +69,7 @@ pub(super) async fn why(
     Ok(success_of(&json!({ "slots": explained }), &Warnings::default()))
 }
 
-/// Evaluates a slot without writing anything: the state after it, and why it is so.
+/// Evaluates the group once without writing anything. Returns the new state and the reasons for it.
 async fn explain(
     alerting: &Alerting,
     serving: &Serving,

@@ -1,5 +1,5 @@
-//! A tenant's dashboards: texts with versions, as rules are. They are read when somebody asks: many tenants have many, and few
-//! are looked at.
+//! Storage of a tenant's dashboards, as versioned documents. They are read on demand, because most are rarely
+//! viewed.
 
 use saturn_model::TimestampMs;
 
@@ -7,7 +7,7 @@ use super::Desk;
 use crate::alerting::questions::{OfDashboards, Reply};
 use crate::alerting::stored::{Dashboard, Document, key, put, read};
 
-/// Most dashboards of a tenant.
+/// Maximum number of dashboards per tenant.
 const DASHBOARDS_MAX: usize = 1000;
 
 fn place(uid: &str) -> String {
@@ -29,7 +29,7 @@ impl Desk {
             OfDashboards::List => {
                 let mut live = self.dashboards("")?;
                 live.retain(|dashboard| dashboard.document.text.is_some());
-                // Who wants a text asks for it.
+                // The list omits the JSON.
                 live.iter_mut().for_each(|dashboard| dashboard.document.text = None);
                 Ok(Reply::ok(&live))
             }
@@ -56,7 +56,7 @@ impl Desk {
                 let past = self.past_of(&uid)?.into_iter().rev();
                 let all = current.into_iter().chain(past);
                 let shown = all.map(|document| Document {
-                    // Whether it was deleted is all that is asked for.
+                    // The history shows only whether a version is a deletion.
                     text: document.text.map(|_| String::new()),
                     ..document
                 });
@@ -94,7 +94,7 @@ impl Desk {
         if let Some(reason) = self.ledger.is_full()? {
             return Ok(Reply::refused(400, reason));
         }
-        // A client may repeat a request whose answer was lost.
+        // A client may repeat a request whose response was lost.
         if current.is_some_and(|current| current.text == dashboard.document.text) {
             return Ok(Reply::ok(&current.map(|current| current.version)));
         }
@@ -102,7 +102,7 @@ impl Desk {
         self.store_dashboard(dashboard).await
     }
 
-    /// Stores a new version. Returns its number.
+    /// Stores a new version and returns its number.
     async fn store_dashboard(&self, mut dashboard: Dashboard) -> Result<Reply, String> {
         let old = self.dashboard(&dashboard.uid)?.map(|old| old.document);
         dashboard.document.version = old.as_ref().map_or(0, |old| old.version) + 1;
@@ -116,13 +116,13 @@ impl Desk {
         Ok(self.dashboards(uid)?.into_iter().find(|dashboard| dashboard.uid == uid))
     }
 
-    /// Those whose uids begin with a text, the deleted ones among them.
+    /// The dashboards whose uid starts with a prefix, including deleted ones.
     fn dashboards(&self, uid: &str) -> Result<Vec<Dashboard>, String> {
         let rows = self.ledger.rows(&format!("desk/{}/{}", self.tenant, place(uid)))?;
         rows.iter().map(|(key, value)| read(key, value)).collect()
     }
 
-    /// The older versions, the oldest first.
+    /// The old versions, oldest first.
     fn past_of(&self, uid: &str) -> Result<Vec<Document>, String> {
         let rows = self.past(&place(uid))?;
         rows.iter().map(|(key, value)| read(key, value)).collect()

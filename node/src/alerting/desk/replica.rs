@@ -1,4 +1,4 @@
-//! Reads a desk whose shard has no quorum, and so no owner, from this node's replica.
+//! Reads a tenant store from this node's replica when its shard has no quorum, and therefore no leader.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::api::answer::Warnings;
 use crate::api::error::ApiError;
 
 impl Alerting {
-    /// Asks a tenant's desk something that changes nothing. A warning says if a replica has answered.
+    /// Sends a read-only request to a tenant store. A warning says if a replica responded.
     pub(in crate::alerting) async fn read_desk(
         self: &Arc<Self>,
         tenant: &TenantId,

@@ -1,5 +1,5 @@
-//! Answers of the queries of a group at several slots, from one range query each. After an outage, that is much less work than
-//! to ask again for each slot.
+//! Catch-up after an outage: computes the results of many missed evaluations with one range query per rule,
+//! which is much cheaper than one instant query per evaluation.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -12,16 +12,16 @@ use saturn_ruler::rules::{Answer, Group, instants};
 use crate::alerting::query::query_at;
 use crate::life::Serving;
 
-/// Slots whose answers are held at the same time.
+/// Maximum number of evaluations whose results are held at once.
 pub(super) const SLOTS_MAX: usize = 60;
 
-/// See the module's description.
+/// Query results for upcoming evaluations, by query and time.
 #[derive(Default)]
 pub(super) struct Ahead(HashMap<String, BTreeMap<TimestampMs, Vec<VectorSample>>>);
 
 impl Ahead {
-    /// Runs the queries of a group for slots that follow each other. Those without a complete answer, or for which a range query
-    /// is no help, run at each slot, as always.
+    /// Runs the queries of a group for consecutive evaluation times. Queries with an incomplete result, or
+    /// that cannot be run as range queries, run at each evaluation as usual.
     pub(super) async fn ask(
         serving: &Serving,
         tenant: &TenantId,
@@ -50,7 +50,7 @@ impl Ahead {
         Self(answers)
     }
 
-    /// The answer of a query at a time, if it is here.
+    /// Removes and returns the result of a query at one time, if it was prefetched.
     pub(super) fn take(&mut self, text: &str, time: TimestampMs) -> Option<Answer> {
         let samples = self.0.get_mut(text)?.remove(&time)?;
         Some(Answer::Complete(Value::Vector(samples)))

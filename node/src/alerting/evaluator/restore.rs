@@ -1,5 +1,5 @@
-//! Takes over since when alerts have been active, for a tenant that moves here from a Prometheus: its series `ALERTS_FOR_STATE` say
-//! it. Groups that Saturn has evaluated before have a state of their own.
+//! Restores the `for` state of alerts from `ALERTS_FOR_STATE` series, for a tenant that migrates from
+//! Prometheus. Groups that Saturn has evaluated before have their own stored state.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use saturn_ruler::rules::{AlertState, Answer, Changes, Group, GroupState, RuleKi
 use crate::alerting::query::query;
 use crate::life::Serving;
 
-/// Alerts of an older outage begin anew.
+/// After a longer outage, alerts start again.
 const LOOKBACK_MS: i64 = 3_600_000;
 
-/// Corrects the alerts that the first slot of a group has found.
+/// Corrects the activation times of the alerts of a group's first evaluation.
 pub(super) async fn from_series(
     serving: &Serving,
     tenant: &TenantId,
@@ -27,7 +27,7 @@ pub(super) async fn from_series(
             continue;
         }
         let series = format!("ALERTS_FOR_STATE{{alertname={:?}}}", rule.name);
-        // This slot has written its own already.
+        // This evaluation has already written its own sample.
         let before = TimestampMs(changes.slot.0 - 1);
         let began = values(serving, tenant, &series, before).await;
         let seen = values(serving, tenant, &format!("timestamp({series})"), before).await;
@@ -43,7 +43,8 @@ pub(super) async fn from_series(
     }
 }
 
-/// The values of an instant query by labels, without the metric's name. Without an answer there are none: alerts begin anew.
+/// The values of an instant query, by labels without the metric name. Empty if the query fails; the alerts
+/// then start again.
 async fn values(
     serving: &Serving,
     tenant: &TenantId,

@@ -1,4 +1,5 @@
-//! Rules that cannot say how things are: people are told of them, because such a rule is silent whatever happens.
+//! Alerts about unhealthy rules. A rule that fails or has incomplete results cannot fire, so users must be
+//! notified of it.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +8,9 @@ use saturn_ruler::rules::{Group, GroupState, Health, PostedAlert};
 
 use crate::alerting::stored::GroupName;
 
-/// How long a rule may be in trouble before somebody is told.
+/// How long a rule may be unhealthy before the alert fires.
 const TOLD_AFTER_MS: i64 = 300_000;
-/// Time after which it is said again.
+/// How often the alert is resent.
 const RETOLD_EVERY_MS: i64 = 900_000;
 
 #[derive(Clone, Debug)]
@@ -18,12 +19,12 @@ struct Trouble {
     told: Option<TimestampMs>,
 }
 
-/// The rules of a group that are in trouble, by place.
+/// The unhealthy rules of a group, by index.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Troubles(BTreeMap<usize, Trouble>);
 
 impl Troubles {
-    /// The alerts about rules to send after a slot.
+    /// The alerts about unhealthy rules to send after an evaluation.
     pub(super) fn alerts(
         &mut self,
         name: &GroupName,

@@ -1,13 +1,13 @@
-//! A row of the table of settings, and the texts that are made from it.
+//! The definition of one setting, and the names and help texts that are derived from it.
 
 use saturn_model::TenantId;
 
 pub(crate) const CONFIG_FILE: &str = "config.file";
 
-/// What a setting's text must be.
+/// The syntax of a setting's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A path of a file or folder.
+    /// The path of a file or directory.
     Path,
     /// A name of letters, digits, `.`, `_` and `-`; minimum and maximum count bytes.
     Name,
@@ -37,31 +37,31 @@ pub(crate) enum Kind {
     Urls,
     /// `ADDRESS/BITS,...`; minimum and maximum count entries.
     Networks,
-    /// `s3://BUCKET/PREFIX` and the like, or the path of a folder.
+    /// An object store URL such as `s3://BUCKET/PREFIX`, or the path of a directory.
     Bucket,
 }
 
-/// A row of the table.
+/// The definition of one setting.
 #[derive(Debug)]
 pub(crate) struct Setting {
     /// The flag without its dashes.
     pub(crate) flag: &'static str,
-    /// What the text must be.
+    /// The syntax of the value.
     pub(crate) kind: Kind,
-    /// What minimum and maximum count, empty where there are none.
+    /// The unit of `min` and `max`. Empty if the value has no bounds.
     pub(crate) unit: &'static str,
-    /// The least that is accepted, by the kind's measure.
+    /// The lower bound.
     pub(crate) min: u64,
-    /// The most that is accepted, by the kind's measure.
+    /// The upper bound.
     pub(crate) max: u64,
-    /// The value where nothing is set; empty: see the help.
+    /// The default value. If it is empty, the help text describes the behaviour.
     pub(crate) default: &'static str,
     /// One or two sentences for `--help` and the documentation.
     pub(crate) help: &'static str,
 }
 
 impl Setting {
-    /// The path of the YAML key, dots between its parts. `--config.file` cannot stand in the file.
+    /// The dotted path of the YAML key. `--config.file` has none.
     pub(crate) fn yaml_path(&self) -> Option<String> {
         (self.flag != CONFIG_FILE).then(|| self.flag.replace('-', "_"))
     }
@@ -71,7 +71,7 @@ impl Setting {
         format!("SATURN_{}", self.flag.replace(['.', '-'], "_").to_uppercase())
     }
 
-    /// What is accepted, as a noun.
+    /// A description of the accepted values, for error messages.
     pub(crate) fn wants(&self) -> String {
         let Self { min, max, .. } = self;
         match self.kind {

@@ -1,4 +1,4 @@
-//! The table is consistent, and in the documentation.
+//! Checks that the table of settings is consistent and matches the reference documentation.
 
 use saturn_ring::{TENANT_SETTINGS, TenantSetting, Tenants};
 use saturn_test_support::interface;

@@ -1,4 +1,5 @@
-//! Writes a sample now and then as a client would, and has another node look for it: what breaks for clients breaks here.
+//! Canary: periodically writes a sample as a client would, and reads it back through another node. Failures
+//! that affect clients show up in its metrics.
 
 use std::time::{Duration, Instant};
 
@@ -19,13 +20,13 @@ const EVERY: Duration = Duration::from_secs(10);
 /// The metric that is written.
 const METRIC: &str = "saturn_canary";
 
-/// How a check ended.
+/// The outcome of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OutcomeLabel {
     outcome: &'static str,
 }
 
-/// See the module's description.
+/// The canary of one node.
 pub(crate) struct Canary {
     tenant: TenantId,
     node: NodeId,
@@ -35,7 +36,7 @@ pub(crate) struct Canary {
 }
 
 impl Canary {
-    /// `tenant`: whose the samples are.
+    /// Creates a canary that writes to `tenant`.
     pub(crate) fn new(tenant: TenantId, node: NodeId, ingest: Ingest, registry: &mut Registry) -> Self {
         let checks = Family::<OutcomeLabel, Counter>::default();
         for outcome in ["visible", "missing", "failed"] {
@@ -49,7 +50,7 @@ impl Canary {
         Self { tenant, node, ingest, checks, visible_seconds }
     }
 
-    /// Goes on for ever.
+    /// Runs the checks. Never returns.
     pub(crate) async fn run(self) {
         for turn in 0_usize.. {
             tokio::time::sleep(EVERY).await;
@@ -73,7 +74,7 @@ impl Canary {
         }
     }
 
-    /// Writes a sample and has it looked for. `None` if nobody can tell yet.
+    /// Writes a sample and returns whether another node finds it. `None` if the check is not possible yet.
     async fn check(&self, turn: usize) -> Result<Option<bool>, String> {
         let Ok(serving) = self.ingest.now.serving() else { return Ok(None) };
         let timestamp = TimestampMs(clock::unix_ms());

@@ -1,9 +1,11 @@
-//! Usage of tenants, for quotas and bills: each node writes every minute what it has counted into a tenant of its own. So
-//! usage is as durable as samples, and PromQL can ask about it.
+//! Usage accounting for limits and billing. Every minute, each node writes its counts as series of a
+//! dedicated tenant, so usage is as durable as samples and can be queried with PromQL.
 //!
-//! `saturn_usage_samples`, `saturn_usage_queries`, `saturn_usage_read_samples`, and by limit `saturn_usage_refused_requests` and
-//! `saturn_usage_refused_samples` count since the minute before; `saturn_usage_series` and `saturn_usage_hosts` say what there is. All have the
-//! labels `tenant` and `node`. `saturn_usage_metric_read` has a sample when a metric was read. The active series of a tenant are the sum over all nodes.
+//! `saturn_usage_samples`, `saturn_usage_queries`, `saturn_usage_read_samples`, and by limit
+//! `saturn_usage_refused_requests` and `saturn_usage_refused_samples`, count the last minute.
+//! `saturn_usage_series` and `saturn_usage_hosts` are gauges. All have the labels `tenant` and `node`; the
+//! active series of a tenant are the sum over all nodes. `saturn_usage_metric_read` has a sample when a
+//! metric was queried.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -21,26 +23,26 @@ use crate::api::error::ApiError;
 use crate::ingest::{Ingest, own};
 use crate::life::Serving;
 
-/// The tenant whose series these are.
+/// The tenant that holds the usage series.
 pub(crate) const USAGE_TENANT: &str = "saturn-usage";
-/// The series that say which metrics are read: each at most once an hour.
+/// The series that record which metrics are queried, each at most once an hour.
 const METRIC_READ: &str = "saturn_usage_metric_read";
-/// What was refused, by limit.
+/// Rejected requests and samples, by limit.
 const REFUSED_REQUESTS: &str = "saturn_usage_refused_requests";
 const REFUSED_SAMPLES: &str = "saturn_usage_refused_samples";
 const MINUTE_MS: i64 = 60_000;
-/// What could not be written is tried again for so long.
+/// How long a failed write is retried.
 const RETRIED_MS: i64 = 3_600_000;
-/// Time between two looks at what tenants have on disk, unless their settings change.
+/// How often the disk usage of tenants is estimated, unless their settings change.
 const WEIGHED_EVERY: Duration = Duration::from_secs(600);
-/// The longest time that usage is added up for.
+/// The longest time range over which usage is summed.
 const LONGEST_MS: u64 = 10 * 365 * 24 * 3_600_000;
 
 fn usage_tenant() -> TenantId {
     TenantId::new(USAGE_TENANT).expect("a valid name")
 }
 
-/// Writes down every minute what was counted, for ever.
+/// Writes the usage series every minute. Never returns.
 pub(crate) async fn keep(ingest: Ingest) {
     let tenant = usage_tenant();
     let mut unwritten: Vec<VectorSample> = Vec::new();
@@ -51,7 +53,7 @@ pub(crate) async fn keep(ingest: Ingest) {
         let rest = interval_ms - now_ms.rem_euclid(interval_ms);
         tokio::time::sleep(Duration::from_millis(rest.unsigned_abs())).await;
         let Ok(serving) = ingest.now.serving() else { continue };
-        // What may be stored already is sent again as it was, so that nothing counts twice.
+        // Samples that may be stored already are resent unchanged, so that nothing counts twice.
         unwritten.retain(|sample| sample.timestamp.0 > now_ms - RETRIED_MS);
         unwritten.extend(samples(&ingest, &serving, TimestampMs(now_ms + rest)));
         match own::write(&ingest, &serving, &tenant, &unwritten).await {
@@ -68,8 +70,8 @@ pub(crate) async fn keep(ingest: Ingest) {
     }
 }
 
-/// How many bytes tenants with a limit have on disk: the samples that they sent within their retention, at the mean size of
-/// a sample on this node. What is not known is left out.
+/// Estimates the disk usage of the tenants that have a limit: the samples written within their retention,
+/// times the mean sample size on this node. Tenants whose query fails are omitted.
 async fn stored(serving: &Serving, settings: &Tenants) -> HashMap<TenantId, u64> {
     let stats = serving.engine.stats();
     let sample_bytes =
@@ -84,7 +86,7 @@ async fn stored(serving: &Serving, settings: &Tenants) -> HashMap<TenantId, u64>
         }
         let kept_ms = settings.value(Some(&tenant), retention).min(LONGEST_MS);
         let text = format!("sum(sum_over_time(saturn_usage_samples{{tenant=\"{tenant}\"}}[{kept_ms}ms]))");
-        // The latest usage may be a moment ahead of this clock.
+        // The latest usage sample may be slightly ahead of this clock.
         let time = QueryTime::Instant(TimestampMs(clock::unix_ms() + MINUTE_MS));
         match ask(serving, text, time).await {
             Ok(Value::Vector(samples)) => {
@@ -101,7 +103,8 @@ async fn stored(serving: &Serving, settings: &Tenants) -> HashMap<TenantId, u64>
     found
 }
 
-/// The metrics of a tenant that queries or rules have read within a time, and since when that is known (Unix milliseconds).
+/// The metrics of a tenant that queries or rules have read in the last `last_ms`, and the start of the
+/// records in Unix milliseconds.
 pub(crate) async fn read_metrics(
     serving: &Serving,
     tenant: &TenantId,
@@ -124,7 +127,7 @@ pub(crate) async fn read_metrics(
     Ok((metrics, since))
 }
 
-/// Asks about usage, and takes only complete answers.
+/// Queries the usage tenant. An incomplete result is an error.
 async fn ask(serving: &Serving, text: String, time: QueryTime) -> Result<Value, String> {
     let asker = Asker {
         tenants: vec![usage_tenant()],
@@ -183,7 +186,7 @@ fn samples(ingest: &Ingest, serving: &Serving, time: TimestampMs) -> Vec<VectorS
     samples
 }
 
-/// A regular expression for one tenant, as PromQL has it in quotes: names can have dots, stars and parentheses.
+/// A quoted regular expression that matches one tenant name, which can contain dots, stars and parentheses.
 fn pattern(tenant: &TenantId) -> String {
     let escaped = |letter: char| {
         let is_plain = letter.is_ascii_alphanumeric() || letter == '_' || letter == '-';
@@ -192,10 +195,10 @@ fn pattern(tenant: &TenantId) -> String {
     tenant.as_str().chars().map(escaped).collect()
 }
 
-/// Where a number belongs, by its limit if it has one.
+/// Selects a field of a report, by limit name if it has one.
 type Place = for<'a> fn(&'a mut UsageReport, &str) -> &'a mut u64;
 
-/// What tenants used in each step of a time; `None`: all tenants.
+/// The usage in each step of a time range. `None` means all tenants.
 pub(crate) async fn usage(
     serving: &Serving,
     tenants: Option<&[TenantId]>,

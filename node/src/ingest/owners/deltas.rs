@@ -1,8 +1,9 @@
-//! Deltas become totals, each exactly once (ADR 35).
+//! Converts deltas to cumulative totals, counting each exactly once (ADR 35).
 //!
-//! The series of one target have one owner, which adds their deltas and writes the totals like any other samples. These samples are all the state
-//! there is: an owner reads a total that it does not know from a quorum. It answers only if it led its group both before and after the write, so the next
-//! owner finds whatever was acknowledged. A delta that comes again is known by its time.
+//! The series of one target have one leader, which adds their deltas and writes the totals like any other
+//! samples. These samples are the only state: a leader reads an unknown total from a quorum. It responds only
+//! if it led its group both before and after the write, so the next leader finds everything that was
+//! acknowledged. A repeated delta is recognized by its timestamp.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -25,19 +26,19 @@ use super::{Question, ask};
 use crate::ingest::intake::{Written, allowed_times};
 use crate::ingest::store::{Refused, Store};
 
-/// Series with the same values of these have one owner, so most requests need only one.
+/// Series with the same values of these labels have the same leader, so most requests need only one.
 const TARGET_LABELS: [&str; 3] = ["host", "instance", "job"];
-/// A total without a sample for so long begins anew.
+/// A total without a sample for this long starts again from zero.
 const LOOK_BACK_MS: i64 = 3_600_000;
-/// Deltas of one question, questions of one request at a time, and totals of one read.
+/// Maximum number of deltas per call, concurrent calls per request, and totals per read.
 const DELTAS_TOGETHER: usize = 2000;
 const QUESTIONS_AT_ONCE: usize = 32;
 const READ_TOGETHER: usize = 250;
-/// A read is narrowed by a label only if its values are together no longer than this.
+/// A read filters by a label only if the pattern of its values is at most this long.
 const PATTERN_BYTES_MAX: usize = 32 << 10;
 const TRY_AGAIN: Duration = Duration::from_secs(1);
 
-/// Deltas of one target.
+/// A request to add the deltas of one target.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Addition {
     target: String,
@@ -45,7 +46,7 @@ pub(super) struct Addition {
     deltas: Vec<Delta>,
 }
 
-/// A point on its way to the owner.
+/// The wire form of a delta.
 #[derive(Serialize, Deserialize)]
 struct Delta {
     labels: String,
@@ -60,7 +61,7 @@ struct Delta {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Added {
     written: Written,
-    /// Places of the deltas that are [`Fate::Late`], each with the time of its total.
+    /// The indexes of the deltas that are [`DeltaOutcome::Late`], each with the timestamp of its total.
     late: Vec<(usize, i64)>,
 }
 
@@ -103,7 +104,8 @@ impl Delta {
     }
 }
 
-/// Has the owners add deltas. For a listener it does not fail but waits: only here is it known which times its deltas have by now.
+/// Sends deltas to their leaders. For a socket listener it retries instead of failing, because only this
+/// function knows the timestamps that late deltas were given.
 pub(in crate::ingest) async fn add(
     store: &Store,
     deltas: Vec<(&str, &Point)>,
@@ -134,7 +136,7 @@ async fn add_of_target(
 ) -> Result<Written, Refused> {
     deltas.sort_by_key(|(labels, point)| (*labels, point.time_ms));
     if sender != Sender::Only {
-        // Relabel rules may have made one series of several.
+        // Relabel rules may have merged several series into one.
         deltas.dedup_by(|next, kept| {
             let both = kept.1.value.as_ref().zip(next.1.value.as_ref()).filter(|_| next.0 == kept.0);
             both.and_then(|(a, b)| total::sum(a, b)).map(|sum| kept.1.value = Some(sum)).is_some()
@@ -187,7 +189,7 @@ impl Totals {
         let mut added = target.add(store, deltas, addition.sender).inspect_err(|_| target.totals.clear())?;
         let written = target.write(store).await?;
         if written.rejects.series > 0 {
-            // Series that a limit refuses must not pile up here. The others are read again.
+            // Series that a limit rejects must not accumulate here. The others are read again.
             unknown.iter().for_each(|(labels, _)| _ = target.totals.remove(labels));
         }
         added.written.join(written);
@@ -203,7 +205,7 @@ impl Target {
             let (total, used) = self.totals.entry(labels.clone()).or_insert_with(|| (Total::default(), now));
             *used = now;
             match total.add(&delta, sender) {
-                // A total that was read back may be on one replica only.
+                // A total that was read back may be on only one replica, so it is written again.
                 Fate::Added | Fate::Repeated => points.push_encoded(
                     labels.as_encoded(),
                     Point { exemplars: delta.exemplars, ..total.last.clone() },
@@ -240,7 +242,7 @@ impl Target {
             end,
             windows: None,
         };
-        // The tenant's limits are for its queries.
+        // The tenant's limits apply only to its queries.
         let limits = Limits::default();
         let budget = store.serving.frontend.budget(&limits);
         let found = store
@@ -260,7 +262,7 @@ impl Target {
     }
 }
 
-/// Matchers that find all of these series, and few others.
+/// Matchers that select all of these series, and few others.
 fn matchers(series: &BTreeSet<&Labels>) -> Vec<Matcher> {
     let of_name = |name: &str| {
         let values: BTreeSet<&str> =

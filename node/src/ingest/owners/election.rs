@@ -1,21 +1,23 @@
-//! Which replica of an HA pair counts at which time.
+//! The election state of an HA pair: which replica's samples are stored for which time.
 
 use serde::{Deserialize, Serialize};
 
-/// Terms that are remembered. The first one of them also stands for all time before.
+/// Number of terms that are remembered. The first one also covers all earlier time.
 const TERMS_MAX: usize = 16;
-/// The owner hears of the elected replica so many times within a timeout.
+/// The leader receives this many reports of the elected replica per failover timeout.
 const REPORTS_PER_TIMEOUT: i64 = 10;
 
+/// The terms of an HA pair's replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Election {
-    /// From when on which replica counts, ascending.
+    /// The start of each term and its elected replica, in ascending order.
     pub(super) terms: Vec<(i64, String)>,
-    /// The newest sample that the owner knows of the last term.
+    /// The newest sample of the last term that the leader knows of.
     pub(super) newest_ms: i64,
 }
 
 impl Election {
+    /// Whether `replica` is elected at this time.
     pub(super) fn counts(&self, replica: &str, time_ms: i64) -> bool {
         self.terms
             .iter()
@@ -24,12 +26,14 @@ impl Election {
             .is_some_and(|(_, elected)| elected == replica)
     }
 
-    /// Whether the owner must hear of a replica's newest sample. If not, nothing that the owner has decided since concerns that sample.
+    /// Whether the leader must be told of a replica's newest sample. If not, no later decision of the leader
+    /// affects that sample.
     pub(super) fn is_news(&self, replica: &str, newest_ms: i64, timeout_ms: i64) -> bool {
         let is_elected = self.counts(replica, i64::MAX);
         newest_ms > self.newest_ms + if is_elected { timeout_ms / REPORTS_PER_TIMEOUT } else { timeout_ms }
     }
 
+    /// Records a replica's newest sample, and fails over if the elected replica is behind by the timeout.
     pub(super) fn hear(&mut self, replica: &str, newest_ms: i64, timeout_ms: i64) {
         if self.counts(replica, i64::MAX) {
             self.newest_ms = self.newest_ms.max(newest_ms);

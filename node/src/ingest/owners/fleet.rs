@@ -1,4 +1,5 @@
-//! The owner of a tenant's inventory of agents: it reads and writes the rows, and writes the series that tell when each agent was last seen.
+//! The leader of a tenant's agent inventory. It loads and stores the inventory's entries, and writes the
+//! series that record when each agent was last seen.
 //!
 //! ```text
 //! fleets/TENANT               the last version of a remote configuration; the row also says that there is a fleet
@@ -23,13 +24,13 @@ use crate::ingest::{Ingest, own};
 
 const FLEETS: &str = "fleets/";
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Every third look.
+/// Series are written on every third tick.
 const WRITE_AFTER: Duration = Duration::from_secs(14);
 const ROWS_AT_ONCE: usize = 128;
 const SAMPLES_AT_ONCE: usize = 10_000;
 const FLEETS_AT_ONCE: usize = 16;
 
-/// Asks the owner.
+/// Sends a request to the leader of the tenant's inventory.
 pub(in crate::ingest) async fn ask(
     store: &Store,
     request: &Request,
@@ -56,7 +57,8 @@ fn stored_version(store: &Store, lead: Lead) -> Result<u64, Refused> {
         .map_err(Refused::unavailable)
 }
 
-/// Takes the fleet out of its place, or reads it. Whoever fails with it does not put it back, so that it is read again.
+/// Takes the fleet out of the cache, or loads it. After an error the caller does not put it back, so that it
+/// is loaded again.
 async fn take(place: &mut Option<Fleet>, store: &Store, lead: Lead) -> Result<Fleet, Refused> {
     if let Some(fleet) = place.take().filter(|fleet| fleet.lead == lead) {
         return Ok(fleet);
@@ -70,7 +72,7 @@ async fn take(place: &mut Option<Fleet>, store: &Store, lead: Lead) -> Result<Fl
             .load(&String::from_utf8_lossy(&key[prefix.len()..]), &row, store.ingest.clock.now_ms())
             .map_err(Refused::unavailable)?;
     }
-    // The owner before has written these, so they need stale markers when they go.
+    // The previous leader wrote these series, so they need stale markers when they end.
     inventory.samples();
     Ok(Fleet { lead, inventory, written_at: None })
 }
@@ -88,7 +90,8 @@ async fn save(Fleet { lead, inventory, .. }: &mut Fleet, store: &Store) -> Resul
     Ok(())
 }
 
-/// Answers as the owner. The rows of heartbeats wait for the next look, unless they are those of a new fleet.
+/// Handles a request as the leader. Changes from heartbeats are stored on the next tick, unless the fleet is
+/// new.
 pub(super) async fn answer(store: &Store, lead: Lead, request: &str) -> Result<String, Refused> {
     let request: Request = serde_json::from_str(request).map_err(Refused::unavailable)?;
     let can_wait = matches!(&request, Request::Hear(heartbeat) if !heartbeat.retires);
@@ -107,7 +110,8 @@ async fn look(ingest: &Ingest, tenant: &TenantId, lead: Lead) -> Result<(), Refu
     let mut place = place_of(&store).lock_owned().await;
     let mut fleet = take(&mut place, &store, lead).await?;
     store.serving.cluster.confirm(lead).await.map_err(Refused::unavailable)?;
-    // The agents of a suspended tenant cannot be heard. Another version means that the rows were restored from the archive.
+    // The agents of a suspended tenant cannot send heartbeats. A different version means that the entries
+    // were restored from the archive.
     if store.tenant.is_suspended || stored_version(&store, lead)? != fleet.inventory.last_version {
         return Ok(());
     }
@@ -131,7 +135,8 @@ async fn look(ingest: &Ingest, tenant: &TenantId, lead: Lead) -> Result<(), Refu
     outcome.map_err(Refused::unavailable)
 }
 
-/// Looks after the fleets in the shards that this node leads, for ever: also after those of which no agent is left to ask.
+/// Maintains the fleets of the shards that this node leads, including those whose agents are all silent.
+/// Never returns.
 pub(in crate::ingest) async fn keep(ingest: &Ingest) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;

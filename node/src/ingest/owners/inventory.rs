@@ -1,7 +1,8 @@
-//! The agents of one tenant and their remote configurations. No IO.
+//! The agent inventory of one tenant, and its remote configurations. This module does no I/O.
 //!
-//! A heartbeat changes only memory. Rows hold what the next owner cannot learn from heartbeats: which agents there are, their labels and tags,
-//! and since when they are silent. It takes all others for just seen, so an outage of the cluster does not make hosts look down.
+//! A heartbeat changes only memory. The stored entries hold what the next leader cannot learn from
+//! heartbeats: which agents exist, their labels and tags, and since when they are silent. A new leader treats
+//! all other agents as just seen, so an outage of the cluster does not make hosts look down.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -13,14 +14,16 @@ use serde_json::{Value, json};
 use super::rollout::{Order, Rollout, Version, selects};
 
 const FORGOTTEN_AFTER_MS: i64 = 7 * 86_400_000;
-/// Until an agent tells its own.
+/// The heartbeat interval that is assumed until an agent reports its own.
 const INTERVAL_MS: u32 = 60_000;
 const CONFIGS_MAX: usize = 32;
-/// Of all agents' rows: a Raft group sends its rows in one message. What is only in memory counts a sixteenth.
+/// Size limit of all agents' entries, because a Raft group sends its entries in one message. Data that is
+/// only in memory counts a sixteenth.
 const BYTES_MAX: usize = 16 << 20;
 
 type Pairs = BTreeMap<String, String>;
 
+/// A request to the leader of an inventory.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
     Hear(Box<Heartbeat>),
@@ -35,17 +38,18 @@ pub(crate) enum Request {
     GetConfig(String),
     SetConfig(String, Order),
     DeleteConfig(String),
-    /// All agents and configurations.
+    /// Removes all agents and configurations.
     Clear,
 }
 
+/// The reason why an inventory rejects a request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Refusal {
     NotFound(String),
     OverLimit(String),
 }
 
-/// The row of an agent: its labels, its tags, and when it was last seen if it is silent.
+/// The stored entry of an agent: its labels, its tags, and when it was last seen if it is silent.
 #[derive(Serialize, Deserialize)]
 struct Stored(Pairs, Pairs, Option<i64>);
 
@@ -61,26 +65,27 @@ fn row_of(agent: &AgentReport) -> String {
 #[derive(Default)]
 struct Agent {
     report: AgentReport,
-    /// Before the last reboot.
+    /// The boot id before the last reboot.
     former_boot_id: Option<String>,
     bytes: usize,
 }
 
-/// See the module's description.
+/// The agents and remote configurations of one tenant.
 #[derive(Default)]
 pub(super) struct Inventory {
     agents: BTreeMap<String, Agent>,
     configs: BTreeMap<String, Rollout>,
-    /// Of any configuration. None comes twice, because agents remember which they refused.
+    /// The last version of any configuration. Versions are never reused, because agents remember which ones
+    /// they rejected.
     pub(super) last_version: u64,
     bytes: usize,
-    /// The keys of rows that are yet to be written.
+    /// The keys of the entries that have not been stored yet.
     changed: BTreeSet<String>,
     written_series: HashSet<Labels>,
 }
 
 impl Inventory {
-    /// Takes in a row of an earlier owner.
+    /// Loads an entry that a previous leader stored.
     pub(super) fn load(&mut self, key: &str, row: &[u8], now_ms: i64) -> serde_json::Result<()> {
         match key.split_once('/') {
             Some(("configs", name)) => _ = self.configs.insert(name.to_owned(), serde_json::from_slice(row)?),
@@ -105,7 +110,7 @@ impl Inventory {
         Ok(())
     }
 
-    /// Rows by their keys; `None` removes one.
+    /// Returns the changed entries by key. `None` removes an entry.
     pub(super) fn take_changes(&mut self) -> Vec<(String, Option<String>)> {
         let changed = std::mem::take(&mut self.changed);
         let row = |key: &str| match key.split_once('/')? {
@@ -180,7 +185,7 @@ impl Inventory {
         );
         let bytes = key.len() + row.len() + json!(report).to_string().len() / 16;
         let all_bytes = self.bytes + bytes - before.map_or(0, |before| before.bytes);
-        // Those that are there have room to grow: they must not look silent because others have come.
+        // Known agents have room to grow, so that new agents cannot make them look silent.
         if all_bytes > if before.is_some() { BYTES_MAX } else { BYTES_MAX / 8 * 7 } {
             return Err(Refusal::OverLimit(
                 "the inventory of this tenant is full: retire agents, or give them fewer labels".into(),
@@ -248,7 +253,7 @@ impl Inventory {
         }
     }
 
-    /// Notices who is silent, and moves rollouts on.
+    /// Marks agents as silent, and advances rollouts.
     pub(super) fn advance(&mut self, now_ms: i64) {
         let mut forgotten = Vec::new();
         for (name, Agent { report, .. }) in &mut self.agents {
@@ -270,7 +275,8 @@ impl Inventory {
         }
     }
 
-    /// The series of all agents, also of the silent ones, and stale markers for those that are gone since the last call.
+    /// The series of all agents, including silent ones, and stale markers for the series that ended since the
+    /// last call.
     pub(super) fn samples(&mut self) -> Vec<(Labels, f64)> {
         let mut samples = Vec::new();
         for Agent { report: AgentReport { heartbeat, tags, last_seen_ms, is_silent, .. }, .. } in
@@ -325,7 +331,8 @@ mod tests {
         }
     }
 
-    /// Rolls out a version that agents keep for as long as fewer than `tolerated` have it. Returns how many ran it in each minute.
+    /// Rolls out a version that the first `tolerated` agents accept. Returns how many agents ran it in each
+    /// minute.
     fn roll_out(inventory: &mut Inventory, agents: &mut [Heartbeat], tolerated: usize) -> Vec<usize> {
         let order = Order {
             text: "t".into(),

@@ -1,4 +1,4 @@
-//! The totals and elections that this node has in memory. All of them can be read again.
+//! The delta totals and HA elections that this node holds in memory. All of them can be loaded again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use super::election::Election;
 use super::inventory::Inventory;
 use super::total::Total;
 
-/// What is not used for so long leaves memory.
+/// Entries that are unused for this long are evicted.
 const UNUSED_FOR: Duration = Duration::from_secs(600);
 
-/// What this node knows, as an owner and of other owners.
+/// The state that this node holds as a leader, and the elections that other leaders have reported.
 #[derive(Default)]
 pub(crate) struct Owners {
     pub(super) totals: Totals,
@@ -24,16 +24,16 @@ pub(crate) struct Owners {
     pub(super) fleets: Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<Option<Fleet>>>>>,
 }
 
-/// The agents of a tenant.
+/// The loaded inventory of a tenant.
 pub(super) struct Fleet {
     pub(super) lead: Lead,
     pub(super) inventory: Inventory,
-    /// When their series were last written.
+    /// When the agents' series were last written.
     pub(super) written_at: Option<Instant>,
 }
 
 impl Owners {
-    /// Runs for ever.
+    /// Evicts idle entries. Never returns.
     pub(crate) async fn forget_unused(&self) {
         loop {
             tokio::time::sleep(UNUSED_FOR).await;
@@ -43,15 +43,16 @@ impl Owners {
     }
 }
 
-/// The totals that this node owns, by target.
+/// The totals of the targets that this node leads.
 #[derive(Default)]
 pub(super) struct Totals(pub(super) Mutex<HashMap<Fingerprint, Arc<tokio::sync::Mutex<Target>>>>);
 
+/// The totals of one target.
 #[derive(Default)]
 pub(super) struct Target {
-    /// In which term of office the totals were read. Others may have added to them before the next one.
+    /// The leadership term in which the totals were read. Other leaders may add to them between terms.
     pub(super) lead: Option<Lead>,
-    /// Each with its last use.
+    /// The totals, each with the time of its last use.
     pub(super) totals: HashMap<Labels, (Total, Instant)>,
     /// Totals whose write failed. Some replicas may have them, so they are written before anything else is added.
     pub(super) unwritten: Option<Arc<Points>>,
@@ -68,13 +69,13 @@ impl Totals {
     }
 }
 
-/// An election that this node decides: in which term of office, and when it heard of it last.
+/// An election that this node decides, with its leadership term and the time of the last report.
 type Owned = Arc<tokio::sync::Mutex<Option<(Election, Lead, Instant)>>>;
 
-/// By tenant and cluster.
+/// The elections, by tenant and cluster label.
 #[derive(Default)]
 pub(super) struct Elections {
-    /// What owners have said last.
+    /// The latest responses of their leaders.
     pub(super) heard: Mutex<HashMap<Fingerprint, Election>>,
     pub(super) owned: Mutex<HashMap<Fingerprint, Owned>>,
 }

@@ -1,7 +1,9 @@
-//! HA pairs: several Prometheus servers scrape the same targets, and for each moment the samples of one of them count.
+//! HA deduplication: several Prometheus servers scrape the same targets, and for each timestamp only the
+//! samples of one of them are stored.
 //!
-//! The owner of a pair divides time into terms. It goes by the times of samples, not by when they come: another replica takes over once it is
-//! ahead by the timeout, and what the first one sends later of its own term still counts. Terms are rows of the owner's Raft group.
+//! The leader of a pair divides time into terms, by sample timestamps and not by arrival. Another replica
+//! takes over once it is ahead by the failover timeout, and late samples of the first replica still count
+//! within its own term. Terms are stored in the leader's Raft group.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,12 +19,12 @@ use super::known::Elections;
 use super::{Question, ask};
 use crate::ingest::store::{Refused, Store};
 
-/// Pairs of a tenant with one owner, and replicas in one request.
+/// Maximum number of pairs per tenant and shard, and of replicas in one request.
 const PAIRS_MAX: usize = 1000;
-/// Of the name of a replica.
+/// Maximum length of a replica name.
 const NAME_BYTES_MAX: usize = 256;
 
-/// How far a replica has come.
+/// The newest sample of a replica, as reported to the leader.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Report {
     cluster: String,
@@ -34,7 +36,7 @@ fn timeout_ms(settings: &HaPairs) -> i64 {
     i64::try_from(settings.failover_timeout.as_millis()).expect("it is an hour at most")
 }
 
-/// The cluster and the replica of a series, if it has both.
+/// The cluster and replica labels of a series, if it has both.
 fn of_pair<'a>(settings: &HaPairs, labels: &'a str) -> Option<(&'a str, &'a str)> {
     let get = |wanted: &str| {
         decode_label_pairs(labels).find(|(name, _)| *name >= wanted).filter(|(name, _)| *name == wanted)
@@ -54,20 +56,20 @@ impl Verdicts<'_> {
         self.by_cluster.is_empty()
     }
 
-    /// Whether a sample is stored; `None` if it is of no pair.
+    /// Whether a sample is stored. `None` if the series belongs to no HA pair.
     pub(in crate::ingest) fn counts(&self, labels: &str, time_ms: i64) -> Option<bool> {
         let (cluster, replica) = of_pair(self.settings, labels)?;
         Some(self.by_cluster.get(cluster)?.counts(replica, time_ms))
     }
 }
 
-/// Finds the pairs in a request, and asks their owners where that is needed.
+/// Finds the HA pairs in a request, and reports to their leaders where necessary.
 pub(in crate::ingest) async fn judge<'a>(store: &Store, points: &'a Points) -> Result<Verdicts<'a>, Refused> {
     let (settings, now_ms) = (&points.settings.ha_pairs, store.ingest.clock.now_ms());
     let mut newest: HashMap<(&str, &str), i64> = HashMap::new();
     for (labels, point) in points.iter().filter(|_| settings.enabled) {
         if let Some(pair) = of_pair(settings, labels) {
-            // A sample from the future neither wins an election nor keeps one.
+            // A sample from the future must not win or keep an election.
             let newest_ms = newest.entry(pair).or_default();
             *newest_ms = point.time_ms.min(now_ms).max(*newest_ms);
         }
@@ -106,7 +108,7 @@ pub(in crate::ingest) async fn judge<'a>(store: &Store, points: &'a Points) -> R
 }
 
 impl Elections {
-    /// Decides as the owner. `None`: the tenant has too many pairs.
+    /// Handles a report as the leader. Returns `None` if the tenant has too many pairs.
     pub(super) async fn hear(
         &self,
         store: &Store,
@@ -119,14 +121,15 @@ impl Elections {
         let owned = Arc::clone(self.owned.lock().entry(key).or_default());
         let mut owned = owned.lock().await;
         cluster.confirm(lead).await.map_err(Refused::unavailable)?;
-        // After an error below it is read again.
+        // After an error below, the election is loaded again.
         let mut election = match owned.take() {
             Some((election, known, _)) if known == lead => election,
             _ => {
                 let rows = cluster.rows(lead.shard, &prefix).map_err(Refused::unavailable)?;
                 match rows.iter().find(|(key, _)| *key == row) {
                     Some((_, value)) => {
-                        // How far the elected replica has come is not stored. It gets a whole timeout to show that.
+                        // The progress of the elected replica is not stored, so it gets a full timeout to
+                        // report.
                         let stored: Election = serde_json::from_slice(value).map_err(Refused::unavailable)?;
                         Election { newest_ms: stored.newest_ms.max(report.newest_ms), ..stored }
                     }

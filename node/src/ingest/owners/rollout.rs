@@ -1,4 +1,5 @@
-//! One remote configuration on its way to the agents: first one, then more and more, for as long as nearly all of them keep it. No IO.
+//! Staged rollout of a remote configuration: first to one agent, then to a growing share, for as long as
+//! nearly all of them accept it. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +7,10 @@ use saturn_proto::fleet::{AgentReport, ConfigReport, Offer};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Of the agents, besides the first one.
+/// The percentage of agents in each step, besides the first agent.
 const PERCENTS: [u64; 4] = [0, 1, 10, 100];
 
-/// What an operator asks for.
+/// A remote configuration and its rollout options.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Order {
     pub(crate) text: String,
@@ -19,6 +20,7 @@ pub(crate) struct Order {
     pub(crate) is_at_once: bool,
 }
 
+/// One version of a remote configuration.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Version {
     pub(super) id: String,
@@ -32,17 +34,18 @@ enum State {
     Stopped(String),
 }
 
+/// The state of a configuration's rollout.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Rollout {
     pub(super) latest: Version,
-    /// The last one that reached all agents. Those run it whom the latest has not reached.
+    /// The last version that reached all agents. Agents that the latest version has not reached run this one.
     proven: Option<Version>,
     state: State,
-    /// The first agent that it is for and that was heard of.
+    /// The first selected agent that sent a heartbeat.
     canary: Option<String>,
 }
 
-/// Whether an agent has these as its name (`instance`), tags, labels or facts.
+/// Whether an agent's name (`instance`), tags, labels or facts match a selector.
 pub(super) fn selects(selector: &BTreeMap<String, String>, agent: &AgentReport) -> bool {
     let get = |name: &String| {
         [&agent.tags, &agent.heartbeat.labels, &agent.heartbeat.facts]
@@ -63,7 +66,7 @@ impl Version {
         agent.heartbeat.running.as_ref() == Some(&self.id)
     }
 
-    /// Why it has failed on an agent, if it has.
+    /// The reason why this version failed on an agent, if it did.
     fn failure<'a>(&self, agent: &'a AgentReport) -> Option<&'a str> {
         let refusal = agent.heartbeat.refused.as_ref().filter(|refused| refused.id == self.id);
         refusal
@@ -102,7 +105,7 @@ impl Rollout {
             .find(|version| version.is_for(agent))
     }
 
-    /// Notes what an agent was offered. Returns whether that has changed something.
+    /// Records the version that an agent was offered. Returns whether the state changed.
     pub(super) fn note_offer(&mut self, agent: &AgentReport, now_ms: i64) -> bool {
         let (State::Rolling { since_ms, .. }, None) = (&mut self.state, &self.canary) else { return false };
         if agent.offered.as_ref() == Some(&self.latest.id) {
@@ -111,7 +114,8 @@ impl Rollout {
         self.canary.is_some()
     }
 
-    /// Stops if it has failed on over 1 % of its agents, or takes the next step. Returns whether that has changed something.
+    /// Stops the rollout if it failed on over 1% of its agents, or takes the next step. Returns whether the
+    /// state changed.
     pub(super) fn advance<'a>(&mut self, agents: impl Iterator<Item = &'a AgentReport>, now_ms: i64) -> bool {
         let (State::Rolling { step, since_ms }, latest) = (self.state.clone(), &self.latest) else {
             return false;

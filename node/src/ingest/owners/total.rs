@@ -1,4 +1,4 @@
-//! The total of one series' deltas, and what tells a new delta from one that comes again. No IO.
+//! The running total of one series' deltas, with detection of repeated deltas. This module does no I/O.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,43 +7,44 @@ use saturn_model::{CountKind, SeriesColumns};
 use saturn_proto::senders::{Kind, Point, Value};
 use serde::{Deserialize, Serialize};
 
-/// For so long, and for so many deltas, a total knows that it has them.
+/// A total remembers the timestamps of its deltas for this long, and up to this number.
 const REMEMBERED_MS: i64 = 5 * 60_000;
 const REMEMBERED_MAX: usize = 1024;
 
-/// Who sends the deltas of a series.
+/// The origin of a series' deltas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Sender {
-    /// One program, whose times count.
+    /// A single client, whose timestamps are authoritative.
     Only,
-    /// One of several StatsD listeners, by a random number. It may give a delta another time.
+    /// One of several StatsD listeners, identified by a random number. It may give a delta a later timestamp.
     Listener(u32),
 }
 
-/// What became of a delta.
+/// The outcome of adding a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Added,
-    /// The total has it already.
+    /// The total already includes it.
     Repeated,
-    /// Another listener came first: it is to come again with a later time.
+    /// Another listener was first. The delta must be sent again with a later timestamp.
     Late,
     Refused(&'static str),
 }
 
+/// The cumulative value of a series, and its recent deltas.
 #[derive(Debug, Default)]
 pub(super) struct Total {
-    /// The last sample; without a value before the first delta.
+    /// The last sample. It has no value before the first delta.
     pub(super) last: Point,
-    /// Not known of a total that was read back.
+    /// Unknown for a total that was read back from storage.
     layout: Option<u32>,
-    /// The times of all deltas after `forgotten_ms`, and their senders, if those are known.
+    /// The timestamps of all deltas after `forgotten_ms`, with their sources if those are known.
     remembered: VecDeque<(i64, Option<Sender>)>,
     forgotten_ms: i64,
 }
 
 impl Total {
-    /// Goes on from stored samples. Each of them stands for a delta of its time.
+    /// Continues from stored samples. Each sample stands for a delta with its timestamp.
     pub(super) fn of_samples(series: &SeriesColumns) -> Self {
         let floats = series.timestamps.iter().zip(series.values.iter().copied().map(Value::Float));
         let histograms = series
@@ -100,7 +101,7 @@ impl Total {
     }
 }
 
-/// `None` if they do not fit together.
+/// Adds two values. Returns `None` if their types or buckets are incompatible.
 pub(super) fn sum(a: &Value, b: &Value) -> Option<Value> {
     match (a, b) {
         (Value::Float(a), Value::Float(b)) => Some(Value::Float(a + b)),

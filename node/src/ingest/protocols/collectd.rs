@@ -1,4 +1,4 @@
-//! collectd's `write_http`.
+//! Handler for collectd's `write_http` plugin.
 
 use axum::http::StatusCode;
 use axum::response::Response;

@@ -1,4 +1,4 @@
-//! Datadog's endpoints for series, and the others that its agent calls.
+//! Handlers for Datadog's series endpoints, and for the other endpoints that its agent calls.
 
 use axum::Json;
 use axum::http::{StatusCode, Uri};
@@ -13,7 +13,7 @@ pub(super) async fn series(push: Push) -> Response {
         if push.media_type() == "application/x-protobuf" { Format::DatadogProtobuf } else { Format::Datadog };
     let is_1 = push.parts.uri.path().ends_with("/v1/series");
     match push.store(Ok(format)).await.map(|written| written.rejects.texts) {
-        // The client of version 1 takes even an empty list of errors for a failure.
+        // The version 1 client treats even an empty list of errors as a failure.
         Ok(errors) if is_1 && errors.is_empty() => {
             (StatusCode::ACCEPTED, Json(json!({"status": "ok"}))).into_response()
         }
@@ -26,7 +26,7 @@ pub(super) async fn other(uri: Uri) -> impl IntoResponse {
     let (status, answer) = match uri.path().trim_end_matches('/').rsplit('/').next() {
         Some("validate") => (StatusCode::OK, json!({"valid": true})),
         Some("check_run" | "metadata" | "intake") => (StatusCode::ACCEPTED, json!({"status": "ok"})),
-        // A success would lose them in silence.
+        // A success would lose the data silently.
         _ => (
             StatusCode::NOT_FOUND,
             json!({"errors": ["Saturn takes only series here: send distributions to a DogStatsD listener"]}),

@@ -1,4 +1,4 @@
-//! InfluxDB's endpoints for writes, version 1 and 2, and what its clients ask before.
+//! Handlers for InfluxDB's write endpoints, versions 1 and 2, and for the probes of its clients.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -10,7 +10,7 @@ use crate::api::params::Params;
 use crate::ingest::push::Push;
 use crate::ingest::store::Refused;
 
-/// Telegraf and others ask for it.
+/// Telegraf and other clients require this header.
 const VERSION: [(&str, &str); 1] = [("x-influxdb-version", "1.8.0")];
 
 pub(super) async fn write_1(push: Push) -> Result<impl IntoResponse, Response> {
@@ -51,7 +51,7 @@ async fn write(push: Push) -> Result<impl IntoResponse, Refused> {
     let rejects =
         push.store(precision_ns.map(|precision_ns| Format::Influx { precision_ns, database })).await?.rejects;
     if rejects.series > 0 {
-        // Telegraf looks for these words, and then does not send the lines again.
+        // Telegraf does not retry a request whose error contains these words.
         return Err(Refused::invalid(format!(
             "partial write: {} dropped={}",
             rejects.texts.join("\n"),
@@ -71,7 +71,7 @@ pub(super) async fn health() -> impl IntoResponse {
     )
 }
 
-/// There are no databases, so each one counts as created.
+/// Accepts `CREATE DATABASE` and `SHOW DATABASES`. Saturn has no databases, so every one counts as created.
 pub(super) async fn query(params: Params) -> impl IntoResponse {
     let statement = params.get("q").unwrap_or_default().trim().to_ascii_uppercase();
     let result = if statement.starts_with("CREATE DATABASE") {

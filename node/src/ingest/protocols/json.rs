@@ -1,4 +1,4 @@
-//! Plain JSON, for agents that people write themselves.
+//! Handler for Saturn's plain JSON format, for custom clients.
 
 use axum::Json;
 use axum::http::StatusCode;

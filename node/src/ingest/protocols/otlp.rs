@@ -1,6 +1,8 @@
-//! OpenTelemetry, over HTTP and gRPC. A request of which a part was left out is a success that says so: the sender must not repeat it.
+//! Handlers for OTLP over HTTP and gRPC. A partly rejected request gets a partial success, because the client
+//! must not repeat it.
 //!
-//! The one call of gRPC is answered here and not by tonic, so that it has the same door, credentials, quota and memory as any other request.
+//! The single gRPC method is served here instead of by tonic, so that it has the same listener,
+//! authentication, rate limits and memory budget as any other request.
 
 use std::convert::Infallible;
 
@@ -64,7 +66,7 @@ impl Status {
             StatusCode::SERVICE_UNAVAILABLE => UNAVAILABLE,
             StatusCode::TOO_MANY_REQUESTS => RESOURCE_EXHAUSTED,
             StatusCode::FORBIDDEN => PERMISSION_DENIED,
-            // Also if it is too large: senders repeat the codes that gRPC has for that.
+            // This includes requests that are too large: clients would retry gRPC's own codes for that.
             _ => INVALID_ARGUMENT,
         };
         let retry = |seconds| Detail {

@@ -1,4 +1,4 @@
-//! Remote-write 1.0 and 2.0, and the rows of agents, which get the answers of 2.0.
+//! Handler for remote write 1.0 and 2.0, and for the agents' compact protocol, which gets 2.0 responses.
 
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
@@ -18,11 +18,11 @@ pub(super) async fn write(mut push: Push) -> Response {
     let is_2 = matches!(format, Ok(Format::RemoteWrite2 | Format::Rows));
     let replay_rate = push.ingest.gate.replay_rate();
     let answer = push.store(format).await.map_err(|refused| match refused.status {
-        // It would repeat the request for ever, and send nothing else.
+        // vmagent would retry the request forever, and send nothing else.
         StatusCode::PAYLOAD_TOO_LARGE if is_vmagent => Refused::invalid(refused.text),
         _ => refused,
     });
-    // Prometheus takes it for a failure if nothing counts as written.
+    // Prometheus treats a response without written samples as a failure, so dropped ones count too.
     let counts = answer.as_ref().map_or([0; 3], |written| {
         [
             written.samples.saturating_sub(written.histograms) + written.dropped,
@@ -44,7 +44,8 @@ pub(super) async fn write(mut push: Push) -> Response {
     response
 }
 
-/// `application/x-protobuf`, with or without the name of its message; without, it is that of 1.0.
+/// The format from the content type: `application/x-protobuf` with an optional message name, which defaults
+/// to that of 1.0.
 fn format(push: &Push) -> Result<Format, Refused> {
     let (text, encoding) = (push.header("content-type"), &push.encoding);
     if encoding != "snappy" && encoding != "zstd" {

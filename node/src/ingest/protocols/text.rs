@@ -1,4 +1,5 @@
-//! Prometheus's text formats: as VictoriaMetrics imports them, and at the paths of a Pushgateway.
+//! Handlers for Prometheus's exposition formats, at the import path of VictoriaMetrics and the paths of the
+//! Pushgateway.
 
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -30,12 +31,12 @@ pub(super) async fn push(push: Push) -> Response {
     plain_answer(push.store(format).await, StatusCode::OK)
 }
 
-/// Nothing is held that could be deleted, and history stays.
+/// Accepts a Pushgateway deletion without effect: Saturn holds no group state, and keeps the history.
 pub(super) async fn delete() -> StatusCode {
     StatusCode::ACCEPTED
 }
 
-/// The labels in a path. It is split before it is decoded, so a value may have `%2F`.
+/// The grouping labels of a path. The path is split before it is decoded, so a value may contain `%2F`.
 fn group(path: &str) -> Option<Vec<(String, String)>> {
     let parts = path.trim_end_matches('/').split('/').map(|part| percent_decode_str(part).decode_utf8().ok());
     let parts: Vec<_> = parts.collect::<Option<_>>()?;

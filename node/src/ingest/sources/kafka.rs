@@ -1,7 +1,8 @@
-//! Reads a topic of Kafka as a member of a consumer group.
+//! Kafka consumer: reads a topic as a member of a consumer group.
 //!
-//! Offsets are committed only when all records before them are durable on a quorum, or refused for good. After any failure the node goes on from the
-//! committed offsets, and so may read records twice. That changes nothing: a sample without a time gets that of its record.
+//! Offsets are committed only when all earlier records are durable on a quorum, or permanently rejected.
+//! After a failure the node continues from the committed offsets, and so may read records twice. That is
+//! harmless: a sample without a timestamp gets that of its record.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,19 +21,19 @@ use crate::config::sources::{KafkaSasl, KafkaTls, RecordFormat, SaslMechanism, T
 use crate::ingest::owners::deltas::Sender;
 
 const POLL: Duration = Duration::from_secs(1);
-/// How long the group may take to let this node go.
+/// Timeout for leaving the consumer group.
 const LEAVE_WITHIN: Duration = Duration::from_secs(3);
-/// Of one poll.
+/// Maximum number of records per poll.
 const RECORDS_MAX: i32 = 5000;
 const FETCH_BYTES_MAX: i32 = 8 << 20;
-/// Of a record after decompression.
+/// Maximum size of a decompressed record.
 const RECORD_BYTES_MAX: usize = 32 << 20;
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 pub(super) async fn run(source: Source, config: TopicConfig) {
     let mut topic = Topic { source: &source, config: &config, consumer: None, reported: Vec::new() };
     let reading = async {
-        // A node that cannot store must not take partitions from those that can.
+        // A node that cannot store samples must not take partitions from nodes that can.
         source.room(&config.tenant).await;
         loop {
             if let Err(error) = topic.read().await {
@@ -62,7 +63,7 @@ impl Topic<'_> {
     async fn leave(&mut self) {
         self.report(Vec::new());
         if let Some(consumer) = self.consumer.take() {
-            // Otherwise the group notices it after the session timeout.
+            // If this fails, the group notices after the session timeout.
             let _ = tokio::time::timeout(LEAVE_WITHIN, consumer.close()).await;
         }
     }

@@ -1,4 +1,5 @@
-//! Decodes the lines of a listener, and stores them round by round. While one round is stored, the next one is gathered.
+//! Socket listener for line protocols. It buffers decoded lines and flushes them periodically; the next
+//! buffer fills while one is stored.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::ingest::owners::deltas::Sender;
 
 /// Memory of all series of a StatsD listener.
 const STATSD_BYTES_MAX: usize = 128 << 20;
-/// The round of protocols whose lines are samples.
+/// The flush interval of protocols whose lines are samples.
 const ROUND: Duration = Duration::from_millis(250);
 
 enum Decoder {
@@ -69,7 +70,7 @@ pub(super) async fn run(source: Source, config: ListenerConfig, mut lines: Lines
                 }
             }
         }
-        // Two flushes of one time would count as one.
+        // Two flushes with the same timestamp would count as one.
         let now_ms = clock.now_ms();
         gathered.now_ms = now_ms + i64::from(now_ms == flushed_ms);
         if is_last {

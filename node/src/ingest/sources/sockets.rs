@@ -1,5 +1,5 @@
-//! Reads whole lines from TCP, UDP and Unix sockets into a queue. While that is full, nothing is read: senders over TCP wait, and the
-//! kernel drops datagrams, which are counted.
+//! Reads whole lines from TCP, UDP and Unix sockets into a queue. While the queue is full nothing is read:
+//! TCP clients wait, and the kernel drops datagrams, which are counted.
 
 use std::io;
 use std::os::unix::fs::FileTypeExt as _;
@@ -14,23 +14,23 @@ use tokio::task::JoinSet;
 
 use crate::ingest::metrics::WriteMetrics;
 
-/// Of a line, and of a datagram.
+/// Maximum size of a line or datagram.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// Pieces that wait to be decoded.
+/// Maximum number of chunks that wait to be decoded.
 const QUEUE_MAX: usize = 256;
 const CONNECTIONS_MAX: usize = 4096;
-/// What is read of a connection at once.
+/// Size of one read from a connection.
 const READ_BYTES: usize = 8 << 10;
-/// What the kernel is asked to hold of datagrams. It gives at most `net.core.rmem_max`.
+/// The requested receive buffer for datagrams. The kernel grants at most `net.core.rmem_max`.
 const RECEIVE_BUFFER_BYTES: usize = 16 << 20;
 const COUNT_DROPS_EVERY: Duration = Duration::from_secs(10);
 /// Pause after an error of a socket, such as too many open files.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Some whole lines, or why one was skipped.
+/// Whole lines, or the reason why one was skipped.
 pub(super) type Piece = Result<Vec<u8>, &'static str>;
 
-/// What comes to an address. Its sockets close with it.
+/// The lines that arrive at one address. Dropping this closes its sockets.
 pub(super) struct Lines {
     pub(super) pieces: mpsc::Receiver<Piece>,
     _reading: Task,
@@ -87,7 +87,7 @@ async fn accept(listener: TcpListener, queue: mpsc::Sender<Piece>) {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, _)) => {
-                    // Otherwise a host that has vanished keeps its place for ever.
+                    // Otherwise the connection of a vanished host would stay open forever.
                     let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
                     connections.spawn(read_lines(stream, queue.clone()));
                 }
@@ -98,7 +98,7 @@ async fn accept(listener: TcpListener, queue: mpsc::Sender<Piece>) {
     }
 }
 
-/// `None`: the connection broke, or the listener has ended.
+/// Reads the lines of one connection. Returns `None` if the connection broke or the listener has stopped.
 async fn read_lines(mut stream: impl AsyncRead + Unpin, queue: mpsc::Sender<Piece>) -> Option<()> {
     let (mut bytes, mut is_skipping) = (Vec::new(), false);
     loop {
@@ -121,7 +121,8 @@ async fn read_lines(mut stream: impl AsyncRead + Unpin, queue: mpsc::Sender<Piec
     }
 }
 
-/// The kernel's tables have a socket's inode in their tenth column, and its drops in the last.
+/// Counts the datagrams that the kernel dropped. Its tables have the socket's inode in the tenth column, and
+/// the drops in the last.
 async fn count_drops(inode: u64, metrics: &WriteMetrics) {
     let (inode, mut counted) = (inode.to_string(), 0);
     loop {

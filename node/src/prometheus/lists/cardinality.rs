@@ -1,9 +1,11 @@
-//! `/api/v1/status/tsdb` and `/api/v1/cardinality/...`: which names, labels and pairs of a tenant have how many series.
+//! `/api/v1/status/tsdb` and `/api/v1/cardinality/...`: the number of series by metric name, label and label
+//! pair.
 //!
-//! The counts come from the indexes of the replicas. One replica per shard counts, so each series counts once.
-//! Only series in memory count: those without a sample for an hour have left it. The lists of several nodes, of
-//! at least [`LISTED_MIN`] entries each, are added up entry by entry. The number of different values of a label
-//! is exact if a single node counted all of them, otherwise it is within a few percent.
+//! The counts come from the indexes of the replicas. One replica per shard counts, so each series counts
+//! once. Only series in memory count, and a series leaves memory an hour after its last sample. The lists of
+//! several nodes, of at least [`NODE_ENTRIES_MIN`] entries each, are summed entry by entry. The number of
+//! distinct values of a label is exact if a single node counted all of them, and otherwise within a few
+//! percent.
 
 use axum::Json;
 use axum::extract::State;
@@ -23,30 +25,31 @@ use crate::life::Serving;
 use crate::prometheus::Queries;
 use crate::prometheus::query::missing;
 
-/// Entries of each list if `limit` is not given, and the most that may be asked for (Prometheus's numbers).
+/// The default and the maximum of `limit`, as in Prometheus.
 const ENTRIES_DEFAULT: usize = 10;
 const ENTRIES_MAX: usize = 10_000;
-/// The same for the endpoints that Mimir has.
+/// The default and the maximum of `limit` for the endpoints of Mimir.
 const MIMIR_LIMIT: usize = 20;
 const MIMIR_LIMIT_MAX: usize = 500;
-/// How long nobody has read what is unused, if `last` is not given, and the shortest time for that.
+/// The default of `last`: how long a metric must be unread to count as unused.
 const UNUSED_MS: i64 = 30 * 24 * HOUR_MS;
 const HOUR_MS: i64 = 3_600_000;
-/// Most labels that one request may ask for.
+/// Maximum number of labels per request.
 const LABELS_MAX: usize = 100;
-/// Labels that are shown for each metric.
+/// Number of labels that are shown for each metric.
 const LABELS_NAMED: usize = 3;
-/// Least length of a node's lists, so that each of them has the entries that are high in the sum.
+/// Minimum length of each node's lists, so that they include the entries that rank high in the sum.
 const LISTED_MIN: usize = 1000;
 
-/// A name and how much there is of it.
+/// A name and its count.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Entry {
     name: String,
     value: u64,
 }
 
-/// `minTime` and `maxTime` in milliseconds; Prometheus's numbers if there is no sample.
+/// Statistics of the head. Times are in milliseconds, with Prometheus's sentinel values if there is no
+/// sample.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct HeadStats {
@@ -57,7 +60,7 @@ struct HeadStats {
     max_time: i64,
 }
 
-/// Prometheus's answer.
+/// The response of `/api/v1/status/tsdb`.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct TsdbStatus {
@@ -144,8 +147,8 @@ pub(crate) async fn label_values(
     Ok(Json(json!({"series_count_total": total, "labels": labels})).into_response())
 }
 
-/// `GET /api/v1/cardinality/metrics`: the metrics with the most active series, the labels that make them so many, and what
-/// was refused. With `since`, only series that came after that time.
+/// `GET /api/v1/cardinality/metrics`: the metrics with the most active series, their labels with the most
+/// values, and the rejected series. With `since`, only series created after that time count.
 pub(crate) async fn metrics(
     State(queries): State<Queries>,
     Tenant(tenant): Tenant,
@@ -204,7 +207,7 @@ fn entry_of(label: &LabelCardinality) -> LabelReport {
     LabelReport { name: label.name.clone(), count: label.values.count() }
 }
 
-/// Counts a tenant's series. All shards must answer: a part of the numbers would mislead.
+/// Counts a tenant's series. All shards must respond, because partial counts would mislead.
 async fn count(
     queries: &Queries,
     tenant: &saturn_replication::Tenant,

@@ -1,4 +1,4 @@
-//! `/api/v1/metadata`: what senders said about a tenant's metrics.
+//! `/api/v1/metadata`: the type, help text and unit of a tenant's metrics.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -16,10 +16,10 @@ use crate::life::Serving;
 use crate::prometheus::Queries;
 use crate::prometheus::query::missing;
 
-/// The endings that the series of a metric family can have.
+/// The suffixes that the series of a metric family can have.
 const SUFFIXES: [&str; 8] = ["", "_total", "_bucket", "_sum", "_count", "_gsum", "_gcount", "_info"];
 
-/// What one sender said.
+/// One variant of a metric's metadata.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Entry {
     r#type: String,
@@ -65,7 +65,7 @@ pub(crate) async fn metadata(
     Ok(success_of(&metrics, &Warnings { missing: unanswered, ..Warnings::default() }))
 }
 
-/// A limit. As in Prometheus, a negative one is none.
+/// Parses a limit. As in Prometheus, a negative value means no limit.
 fn number(params: &Params, name: &'static str) -> Result<Option<usize>, ApiError> {
     let Some(text) = params.get(name) else { return Ok(None) };
     let number: i64 = text.parse().map_err(|_| ApiError::bad_data(format!("{name} must be a number")))?;

@@ -1,11 +1,11 @@
-//! Label names as URLs carry them: the `U__` value encoding of UTF-8 names.
+//! Decodes label names in URLs: the `U__` value encoding of UTF-8 names.
 //!
-//! Source: Prometheus's `model.UnescapeName` with `ValueEncodingEscaping`: after the prefix `U__`, `__` stands
-//! for `_`, and `_<hex>_` for the character of that number.
+//! The format is that of Prometheus's `model.UnescapeName` with `ValueEncodingEscaping`: after the prefix
+//! `U__`, `__` stands for `_`, and `_<hex>_` for the character with that code point.
 
 const PREFIX: &str = "U__";
 
-/// The name that `escaped` stands for; a text that is no valid escape stands for itself.
+/// Decodes a name. A string that is not a valid escape is returned unchanged.
 pub(crate) fn unescape(escaped: &str) -> String {
     escaped.strip_prefix(PREFIX).and_then(unescape_body).unwrap_or_else(|| escaped.to_owned())
 }

@@ -1,5 +1,5 @@
-//! `/api/v1/search/...`: finds metric names, label names and label values by a part of them, for completion. Answers are lines of
-//! JSON, as in Prometheus.
+//! `/api/v1/search/...`: fuzzy search of metric names, label names and label values, for autocompletion.
+//! Responses are newline-delimited JSON, as in Prometheus.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -18,17 +18,17 @@ use crate::life::Serving;
 use crate::prometheus::Queries;
 use crate::prometheus::query::{Unselected, missing, selections};
 
-/// Results, and results in a line, if nobody asks for another number.
+/// The default number of results, and of results per line.
 const RESULTS: usize = 100;
-/// Search terms of a request.
+/// Maximum number of search terms per request.
 const TERMS_MAX: usize = 32;
-/// How far back names are looked for if the request does not say.
+/// The default time range of a search.
 const PAST_MS: i64 = 3_600_000;
 
-/// The score of a text in which the characters of a term follow each other, though the term does not occur.
+/// The highest score of a string that contains the characters of a term in order, but not the term itself.
 const SUBSEQUENCE_MAX: f64 = 0.8;
 
-/// How well a text matches, at most 1.
+/// The method of scoring a string, from 0 to 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Algorithm {
     /// The characters of the term occur in this order.
@@ -37,17 +37,17 @@ enum Algorithm {
     Similarity,
 }
 
-/// What is looked for.
+/// The terms and options of a search.
 #[derive(Debug)]
 struct Search {
     terms: Vec<String>,
     algorithm: Algorithm,
-    /// Least score of texts in which no term occurs.
+    /// Minimum score of strings that contain no term.
     threshold: f64,
     case_sensitive: bool,
 }
 
-/// In which order results come.
+/// The sort order of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Order {
     Ascending,
@@ -79,7 +79,8 @@ impl Search {
         Ok(Self { terms, algorithm, threshold: threshold as f64 / 100.0, case_sensitive })
     }
 
-    /// Selects the texts of a label in which a term occurs, if no others count. Then the index need not list all.
+    /// A matcher for the values that contain a term, if no others can match. It saves listing all values of
+    /// the label.
     fn matcher(&self, label: &str) -> Option<Matcher> {
         let is_exact = self.algorithm == Algorithm::Subsequence && self.threshold > SUBSEQUENCE_MAX;
         if !is_exact || self.terms.is_empty() {
@@ -95,7 +96,7 @@ impl Search {
         Matcher::new(label, MatchOp::Regex, &pattern).ok()
     }
 
-    /// How well the best term matches; `None`: none does.
+    /// The score of the best term, or `None` if no term matches.
     fn score(&self, text: &str) -> Option<f64> {
         if self.terms.is_empty() {
             return Some(1.0);
@@ -107,7 +108,7 @@ impl Search {
 
     fn score_of(&self, term: &str, text: &str) -> Option<f64> {
         if let Some(at) = text.find(term) {
-            // The whole text, then its beginning, then the beginning of a word.
+            // The whole string scores highest, then a prefix, then the start of a word.
             let is_word = text[..at].ends_with(|before: char| !before.is_alphanumeric());
             let place = if at == 0 {
                 0.1
@@ -128,7 +129,7 @@ impl Search {
     }
 }
 
-/// How near to each other the characters of a term are in a text, if they are there in this order.
+/// How close together the characters of a term are in a string, if they occur in order.
 fn closeness(term: &str, text: &str) -> Option<f64> {
     let (mut places, mut first, mut last) = (text.chars().enumerate(), None, 0);
     for wanted in term.chars() {
@@ -205,7 +206,8 @@ pub(crate) async fn label_values(
 
 type Results = Vec<Map<String, Value>>;
 
-/// Label names, or the values of a label: the best or first ones as objects with the text under `key`, and the last line.
+/// Searches label names, or the values of a label. Returns the results as objects with the string under
+/// `key`, and the final line of the response.
 async fn found(
     queries: &Queries,
     tenants: &Tenants,
@@ -259,7 +261,7 @@ async fn found(
     Ok((best.into_iter().map(result).collect(), rest))
 }
 
-/// What senders say about each metric.
+/// The metadata of each metric.
 async fn metadata(
     queries: &Queries,
     tenants: &Tenants,
@@ -281,7 +283,7 @@ async fn metadata(
     Ok(said)
 }
 
-/// Some results in each line, and one that says that these were all.
+/// Formats the results in batches, one per line, followed by the final line.
 fn lines(params: &Params, results: Results, rest: Value) -> Result<Response, ApiError> {
     let per_line = number(params, "batch_size")?.unwrap_or(RESULTS).max(1);
     let some = results.chunks(per_line).map(|some| json!({"results": some}));
