@@ -1,4 +1,5 @@
-//! What an archive asks of the cluster, and what a restored cluster takes back.
+//! Cluster operations for backup and restore: exporting and importing settings, and announcing a restore in
+//! progress.
 
 use saturn_model::{ShardId, TimestampMs};
 use saturn_ring::{
@@ -9,12 +10,12 @@ use serde::{Deserialize, Serialize};
 use crate::core::{Cluster, Refusal};
 use crate::peers::greetings::GREET_EVERY;
 
-/// What the cluster has decided about tenants and API keys.
+/// The cluster-wide tenant settings and API keys, as stored in a backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClusterSettings {
-    /// Whose these are.
+    /// The cluster that the settings come from.
     pub cluster: ClusterId,
-    /// Parts that its data is divided into.
+    /// The cluster's number of shards.
     pub shards: u16,
     /// Settings of tenants.
     pub tenants: Tenants,
@@ -23,9 +24,10 @@ pub struct ClusterSettings {
 }
 
 impl Cluster {
-    /// What the cluster has decided.
+    /// Returns the cluster's tenant settings and API keys.
     ///
     /// # Errors
+    ///
     /// If this node has not joined a cluster yet.
     pub fn settings(&self) -> Result<ClusterSettings, Refusal> {
         let placement = self.authority()?.placement.load();
@@ -37,10 +39,11 @@ impl Cluster {
         })
     }
 
-    /// Takes the settings of another cluster. Settings and keys that only this one has stay.
+    /// Imports the settings of another cluster. Settings and keys that only this cluster has are kept.
     ///
     /// # Errors
-    /// If the cluster cannot decide about them now. Some may be taken.
+    ///
+    /// If the cluster cannot commit the changes now. Some of them may have been applied.
     pub async fn take_settings(&self, settings: &ClusterSettings) -> Result<(), Refusal> {
         let authority = self.authority()?;
         let changes = |record: &TenantRecord| -> TenantChanges {
@@ -82,12 +85,13 @@ impl Cluster {
         Ok(held.map(|(shard, _)| shard).collect())
     }
 
-    /// Tells all nodes that this one is still restoring its samples before a time.
+    /// Announces to all nodes that this one is still restoring its samples before a timestamp.
     pub fn note_restoring(&self, before: TimestampMs) {
         self.0.neighbours.note_restoring(Some(before.0));
     }
 
-    /// Tells all nodes that this one has restored its samples, and returns when they know it.
+    /// Announces that this node has restored its samples, and waits one heartbeat interval so that all nodes
+    /// learn it.
     pub async fn note_restored(&self) {
         self.0.neighbours.note_restoring(None);
         if self.authority().is_ok_and(|authority| authority.placement.load().members.len() > 1) {

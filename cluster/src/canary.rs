@@ -1,4 +1,5 @@
-//! Nodes check each other: whether a sample that was written through this node is found through another one.
+//! The canary's read check: tests whether a sample that was written through this node can be read through
+//! another one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +14,9 @@ use tonic::Code;
 use crate::core::Cluster;
 use crate::peers::clients::Coordinator;
 
-/// How long another node may take to answer.
+/// How long another node may take to respond.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// Most series and samples that are looked at.
+/// Maximum number of series and samples that the check reads.
 const FOUND_MAX: usize = 100;
 
 /// Whether a client of this node would find any of these samples.
@@ -39,11 +40,13 @@ pub(crate) async fn find(
 }
 
 impl Cluster {
-    /// Whether a client of another node would find these samples; in each `turn` another node is asked, and a node that is
-    /// alone asks itself. `None` if the other node runs a version that cannot tell.
+    /// Returns whether a client of another node would find these samples. `turn` selects the node
+    /// round-robin, and a node that is alone checks itself. Returns `None` if the other node's version lacks
+    /// this RPC.
     ///
     /// # Errors
-    /// Why the other node did not look.
+    ///
+    /// If the other node could not run the check.
     pub async fn find_through_another(
         &self,
         turn: usize,

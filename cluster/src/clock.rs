@@ -1,18 +1,18 @@
-//! Which time it is, when clocks disagree.
+//! The node's clock, with protection against jumps and against disagreement between nodes.
 //!
-//! The nodes' protocols do not depend on synchronous clocks. But retention deletes by the clock, for good; the
-//! write path refuses samples from the future, for good; and a query without a time means now. A clock can jump:
-//! a bad time source, a wrong image, a paused host. So a node remembers the last time that it trusted, and adds
-//! the host's uptime, which does not jump.
+//! The nodes' protocols do not depend on synchronised clocks. But retention deletes permanently by the clock,
+//! the write path permanently rejects samples from the future, and a query without a timestamp means now. A
+//! clock can jump because of a bad time source, a wrong image or a paused host. So a node remembers the last
+//! time that it trusted, and adds the host's uptime, which does not jump.
 //!
-//! * If the clock differs from that by more than a minute, the node doubts it and logs a warning. Retention then
-//!   uses the remembered time.
-//! * The node trusts the clock again when a majority of the members has the same time and does not doubt it, when
+//! - If the clock differs from that by more than a minute, the node marks it untrusted and logs a warning.
+//!   Retention then uses the remembered time.
+//! - The node trusts the clock again when a majority of the members has the same time on trusted clocks, when
 //!   the operator confirms it (`saturnctl clock confirm`), or after an hour if it jumped by less than a day.
-//! * If most members have another time than this node, queries and the write path use their time.
+//! - If most members have another time than this node, queries and the write path use their time.
 //!
-//! The remembered time is in `clock.json`. If a node was down for more than a day and its host has restarted, it
-//! cannot know for how long; it then treats the difference like a jump.
+//! The remembered time is in `clock.json`. If a node was down for more than a day and its host has restarted,
+//! it cannot know for how long, so it treats the difference like a jump.
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
@@ -26,13 +26,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::files::replace_file;
 
-/// Clocks that differ by less agree.
+/// The maximum difference between two clocks that count as agreeing.
 pub const AGREE_MS: i64 = 60_000;
 /// A smaller jump is trusted after a while; a larger one could delete days of data.
 const DAY_MS: i64 = 24 * 3_600_000;
-/// After how long.
+/// The time after which a jump of less than a day is trusted.
 const BELIEVED_AFTER_MS: i64 = 3_600_000;
-/// How often the time is remembered on disk.
+/// Interval at which the trusted time is saved to disk.
 const SAVE_EVERY_MS: i64 = 600_000;
 
 /// Milliseconds since the Unix epoch by this host's clock; 0 if it is set before it.
@@ -46,7 +46,7 @@ pub fn rfc3339(unix_ms: i64) -> String {
     jiff::Timestamp::from_millisecond(unix_ms).map_or_else(|_| unix_ms.to_string(), |time| time.to_string())
 }
 
-/// The clock, and a count that does not jump.
+/// A reading of the wall clock together with the monotonic uptime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Reading {
     unix_ms: i64,
@@ -60,7 +60,7 @@ impl Reading {
         Self { unix_ms: unix_ms(), up_ms: up.tv_sec * 1000 + up.tv_nsec / 1_000_000 }
     }
 
-    /// What the clock should say at another moment.
+    /// Returns the wall-clock time to expect at the `later` reading.
     fn expect_at(self, later: Self) -> i64 {
         self.unix_ms.saturating_add(later.up_ms - self.up_ms)
     }
@@ -70,26 +70,26 @@ impl Reading {
 #[derive(Debug, Serialize, Deserialize)]
 struct Remembered {
     believed: Reading,
-    /// The start of the host that the reading counts from.
+    /// The host's boot id, to which the reading's uptime refers.
     host_start: String,
 }
 
-/// A clock that is not where it should be.
+/// An unconfirmed jump of the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Jump {
-    /// By how much it is ahead.
+    /// How far the clock is ahead of the expected time.
     pub by_ms: i64,
     /// Whether the node was down in between, so that the real length of the gap is unknown.
     pub was_off: bool,
     seen_up_ms: i64,
 }
 
-/// What another member says of its clock.
+/// Another member's clock, as reported in its heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OtherClock {
-    /// By how much it is ahead of this one.
+    /// How far it is ahead of this node's clock.
     pub ahead_ms: i64,
-    /// Whether it doubts it itself.
+    /// Whether the member itself does not trust it.
     pub is_doubted: bool,
 }
 
@@ -97,12 +97,12 @@ pub struct OtherClock {
 struct State {
     believed: Reading,
     jump: Option<Jump>,
-    /// How far the clocks of most members are ahead, if that matters.
+    /// How far the clocks of most members are ahead, or 0 if they agree with this one.
     majority_ahead_ms: i64,
     saved_up_ms: i64,
 }
 
-/// See the module's description.
+/// The source of the current time for queries, writes and retention. It detects jumps of the host's clock.
 #[derive(Debug)]
 pub struct Clock {
     file: PathBuf,
@@ -113,7 +113,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Remembers in `file`.
+    /// Opens the clock, which keeps its last trusted time in `file`.
     pub fn open(file: PathBuf, registry: &mut Registry) -> Self {
         let host_start = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let host_start = host_start.trim().to_owned();
@@ -157,12 +157,12 @@ impl Clock {
         by_majority.min(state.believed.expect_at(now))
     }
 
-    /// The jump that nobody has confirmed.
+    /// Returns the unconfirmed jump, if there is one.
     pub fn jump(&self) -> Option<Jump> {
         self.look().1.jump
     }
 
-    /// Why a query of now may be one of another time.
+    /// Returns a warning for queries that rely on the current time, if the clock is untrusted.
     pub fn warning(&self) -> Option<String> {
         let state = self.look().1;
         let jump = state.jump.filter(|jump| !jump.was_off && state.majority_ahead_ms == 0)?;
@@ -173,7 +173,7 @@ impl Clock {
         ))
     }
 
-    /// The operator says that the clock is right.
+    /// Trusts the current time, on the operator's confirmation.
     pub fn confirm(&self) {
         let now = Reading::now();
         self.state.lock().believe(now);
@@ -181,7 +181,8 @@ impl Clock {
         self.look();
     }
 
-    /// Compares this clock with the clocks of the members that answered. `members` is the number of all members.
+    /// Compares this clock with the clocks of the members that responded. `members` is the number of all
+    /// members.
     pub fn compare(&self, members: usize, others: &[OtherClock]) {
         let (now, _) = self.look();
         let mut state = self.state.lock();
@@ -208,7 +209,7 @@ impl Clock {
             drop(state);
             let bytes = serde_json::to_vec(&remembered).expect("numbers and a string serialise");
             let file = self.file.clone();
-            // Greetings must not wait for a slow disk.
+            // Heartbeats must not wait for a slow disk.
             tokio::task::spawn_blocking(move || {
                 if let Err(error) = replace_file(&file, &bytes) {
                     tracing::warn!(error = format!("{error:#}"), "cannot save the last known time");
@@ -250,7 +251,7 @@ impl State {
         let by_ms = now.unix_ms - self.believed.expect_at(now);
         let moved_ms = by_ms - self.jump.map_or(0, |jump| jump.by_ms);
         if self.majority_ahead_ms != 0 && moved_ms.abs() > AGREE_MS {
-            // The others' clocks are where they were.
+            // Only this clock has moved, so correct the offset to the others.
             let ahead_ms = self.majority_ahead_ms - moved_ms;
             self.majority_ahead_ms = if ahead_ms.abs() > AGREE_MS { ahead_ms } else { 0 };
         }
@@ -284,16 +285,17 @@ impl State {
     }
 }
 
-/// Whether a majority of all members, including this one, has this node's time. Members that doubt their clocks
-/// do not count.
+/// Returns whether a majority of all members, including this one, has this node's time. Untrusted clocks do
+/// not count.
 fn is_confirmed(members: usize, others: &[OtherClock]) -> bool {
     let agree = |other: &&OtherClock| !other.is_doubted && other.ahead_ms.abs() <= AGREE_MS;
     let agreeing = others.iter().filter(agree).count();
     agreeing > 0 && agreeing + 1 > members / 2
 }
 
-/// How far the majority's clocks are ahead: the largest group of clocks that agree. 0 if this node's clock is in
-/// that group, or if there is no majority. Doubted clocks do not count.
+/// Returns how far the majority's clocks are ahead, where the majority is the largest group of clocks that
+/// agree. Returns 0 if this node's clock is in that group, or if there is no majority. Untrusted clocks do
+/// not count.
 fn majority_ahead(is_doubted: bool, others: &[OtherClock]) -> i64 {
     let mine = (!is_doubted).then_some(0);
     let others = others.iter().filter(|other| !other.is_doubted).map(|other| other.ahead_ms);
@@ -304,7 +306,7 @@ fn majority_ahead(is_doubted: bool, others: &[OtherClock]) -> i64 {
     if median.abs() > AGREE_MS && 2 * agreeing > ahead.len() { median } else { 0 }
 }
 
-/// A difference of clocks for people.
+/// Formats a clock difference for humans.
 pub fn describe_ms(ms: i64) -> String {
     let sign = if ms < 0 { "-" } else { "+" };
     let seconds = ms.unsigned_abs() / 1000;

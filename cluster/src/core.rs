@@ -1,5 +1,5 @@
-//! What a node has as long as it belongs to its cluster. [`Cluster`] is the door to it: how it starts is in `life.rs`, what
-//! operators ask of it in `operator/`.
+//! The [`Cluster`] handle, its shared state and its error type. Startup is in `lifecycle.rs`, and operator
+//! commands are in `operator/`.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -20,17 +20,17 @@ use crate::report::RingStatus;
 use crate::shards::markers::Markers;
 use crate::stage::{LocalNode, Options, Serving, Stage};
 
-/// This node as a part of its cluster. Clones share it.
+/// The handle through which the rest of a node uses its cluster. Clones share their state.
 #[derive(Clone)]
 pub struct Cluster(pub(crate) Arc<Core>);
 
-/// Everything that lives as long as a node's part in its cluster.
+/// The state behind [`Cluster`], which lives as long as the node takes part in the cluster.
 pub(crate) struct Core {
     pub(crate) node: LocalNode,
     pub(crate) options: Options,
     pub(crate) token: Token,
     pub(crate) neighbours: Arc<Neighbours>,
-    /// What this node's disk is known to have lost.
+    /// The shards for which this node's disk has lost data.
     pub(crate) lost_shards: Arc<LostShards>,
     pub(crate) ring: RingStatus,
     pub(crate) stage: watch::Sender<Stage>,
@@ -41,7 +41,7 @@ pub(crate) struct Core {
     pub(crate) connections: Arc<Connections>,
     pub(crate) view: watch::Receiver<View>,
     pub(crate) gossip: mpsc::Sender<GossipRequest>,
-    /// Whether this node helps to form the cluster.
+    /// Whether this node takes part in the initial formation of the cluster.
     pub(crate) is_founder: Arc<AtomicBool>,
     /// Notified when the node must restart to apply a recovery.
     pub(crate) restart: Arc<Notify>,
@@ -49,7 +49,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// This node's part in a recovery.
+    /// Returns the executor of this node's recovery steps.
     pub(crate) fn participant(&self) -> Participant {
         Participant {
             me: self.node.me.clone(),
@@ -61,19 +61,19 @@ impl Core {
     }
 }
 
-/// Why an operator's wish was not carried out.
+/// Error for a cluster operation that was not carried out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// There is no such thing.
+    /// The requested object does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// It would do harm, and was not forced.
+    /// The operation would lose data or availability, and was not forced.
     #[error("{0}")]
     Harmful(String),
-    /// Not now.
+    /// The operation is temporarily impossible.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -87,12 +87,12 @@ impl From<ProposeError> for Refusal {
     }
 }
 
-/// Whether an operator takes harm for granted.
+/// Whether the operator forces an unsafe operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Force {
-    /// What would do harm is refused.
+    /// Unsafe operations are rejected.
     No,
-    /// It is done.
+    /// Unsafe operations are carried out.
     Yes,
 }
 

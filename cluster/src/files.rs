@@ -1,4 +1,4 @@
-//! Small files of the data directory.
+//! Atomic, durable replacement of small files in the data directory.
 
 use std::fs;
 use std::io::Write as _;
@@ -6,10 +6,11 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-/// Replaces `file` so that after a power cut it holds the old or the new bytes, whole.
+/// Replaces `file` so that after a power cut it holds either all the old or all the new bytes.
 ///
 /// # Errors
-/// Those of the file system.
+///
+/// If a file system operation fails.
 pub fn replace_file(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     let dir = file.parent().context("a file of the data directory has a parent")?;
     let write = || -> std::io::Result<()> {

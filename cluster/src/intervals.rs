@@ -21,7 +21,7 @@ pub struct Intervals {
     pub archive: Duration,
     /// Between two records of the tenants' usage.
     pub usage: Duration,
-    /// A node that has not heard from a majority for this long refuses administration with API keys.
+    /// A node that has not heard from a majority for this long rejects administration with API keys.
     pub key_cut_off: Duration,
     /// Between two checks whether a node should hand rule groups to other nodes.
     pub rule_balancing: Duration,

@@ -1,5 +1,5 @@
-//! How this node comes to belong to a cluster: `seeds.rs` finds the others, `forming.rs` gets a placement, and `confirming.rs`
-//! waits until the cluster accepts the node.
+//! Joining a cluster: `seeds.rs` resolves the join list, `formation.rs` obtains a placement, and
+//! `registration.rs` waits until the cluster accepts the node.
 //!
 //! If the data directory does not fit the cluster, the node stops with an error that says why.
 
@@ -20,19 +20,19 @@ use crate::membership::gossip::{GossipRequest, View};
 use crate::membership::identity::{DataDir, Role};
 use crate::peers::clients::Connections;
 
-/// How long a member may take to hand over its placement.
+/// How long a member may take to send its placement.
 const PULL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What joining needs to know.
+/// The settings and handles that the steps of joining share.
 pub(crate) struct Joining {
     pub(crate) role: Role,
     pub(crate) me: Member,
     pub(crate) data: DataDir,
-    /// Where the join list leads to.
+    /// The resolved addresses of the join list.
     pub(crate) seeds: watch::Receiver<Seeds>,
-    /// How many members a new cluster must have; 0: unknown.
+    /// Minimum number of members of a new cluster, or 0 if it is not set.
     pub(crate) expected: usize,
-    /// Whether this node helps to form the cluster.
+    /// Whether this node takes part in the initial formation of the cluster.
     pub(crate) is_founder: Arc<AtomicBool>,
     pub(crate) replication_factor: u8,
     pub(crate) shards: u16,
@@ -42,7 +42,7 @@ pub(crate) struct Joining {
     pub(crate) view: watch::Receiver<View>,
     pub(crate) gossip: mpsc::Sender<GossipRequest>,
     pub(crate) connections: Arc<Connections>,
-    /// Told why the node is not ready yet.
+    /// Publishes the reason why the node is not ready yet.
     pub(crate) waiting_for: watch::Sender<String>,
     pub(crate) positions: Arc<Positions>,
 }

@@ -1,22 +1,22 @@
 //! The control plane: membership, ownership of shards, and the transfer of samples between nodes.
 //!
-//! The rest of a node uses it only through [`Cluster`]. From the ground up; no folder imports one that comes after it:
-//!
-//! * `membership/`: what this node knows of itself and of the other members.
-//! * `peers/`: calls between nodes, and the local replica.
-//! * `metadata/`: the Raft groups that hold the cluster's metadata, their leaders, and how other nodes reach
-//!   these.
-//! * `shards/`: moves, repair and deletions.
-//! * `joining/`: how a node comes to belong to a cluster.
-//! * `service.rs`: takes the calls of other nodes, and hands each to one of the above.
-//! * `life.rs`: the order in which all of that starts; `core.rs`: what a node has from then on; `stage.rs`: how far it is.
-//! * `operator/`: what operators see and change; `report.rs`: placement and gossip as one table.
-//! * `rows.rs`: what shards' Raft groups hold for the rest of a node.
-//! * `backup.rs`: what an archive needs to know, and what a restored cluster takes back.
-//! * `recovery.rs`: how the surviving nodes form a new cluster after the loss of a majority.
-//! * `canary.rs`: whether a sample that was written through one node is found through another.
-//! * [`Clock`]: the time to use when clocks disagree; [`tasks`]: background tasks whose panic ends the node;
-//!   [`steps`]: points at which tests kill a node in the middle of a move; [`Intervals`]: periods that tests shorten.
+//! The rest of a node uses it only through [`Cluster`]. The modules are listed from the bottom up, and no
+//! directory imports a later one:
+//! - `membership/`: this node's identity, gossip, and peer health.
+//! - `peers/`: calls between nodes, and the local replica.
+//! - `metadata/`: the Raft groups that hold the cluster's metadata, their reconciler, and the leader client.
+//! - `shards/`: moves, repair and deletions.
+//! - `joining/`: cluster formation and member registration.
+//! - `peer_service.rs`: the gRPC service, which dispatches the calls of other nodes to the modules above.
+//! - `lifecycle.rs`: startup and shutdown. `handle.rs`: the shared state. `join_stage.rs`: the progress of
+//!   joining.
+//! - `operator/`: operator commands and reports. `ring_status.rs`: the ring report and its metrics.
+//! - `shard_store.rs`: the key-value store in each shard's Raft group, for the rest of a node.
+//! - `backup.rs`: export and import of the cluster's settings.
+//! - `recovery.rs`: forms a new cluster from the surviving nodes after the loss of a majority.
+//! - `canary.rs`: checks that a sample written through one node can be read through another.
+//! - [`Clock`]: the time to use when clocks disagree. [`tasks`]: background tasks whose panic ends the node.
+//!   [`failpoints`]: points at which tests kill a node. [`Intervals`]: periods that tests shorten.
 
 mod backup;
 mod canary;

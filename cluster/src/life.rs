@@ -1,4 +1,4 @@
-//! The life of a node in its cluster: join, take part in Raft groups, serve, leave.
+//! The lifecycle of a node in its cluster: joining, opening the Raft groups, serving, and leaving.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,13 +55,13 @@ pub struct Running {
 }
 
 impl Running {
-    /// Returns why the node must end, when it must.
+    /// Waits for a failure that requires the node to stop, and returns it.
     pub async fn failed(&mut self) -> anyhow::Error {
         let failure = (&mut self.failure).await;
         failure.unwrap_or_else(|_| anyhow::anyhow!("the cluster tasks of this node stopped unexpectedly"))
     }
 
-    /// Leaves the cluster; returns when the calls of other nodes are answered.
+    /// Leaves the cluster. Returns when the calls in progress from other nodes have completed.
     pub async fn leave(self) {
         self.leave.send_replace(true);
         // This does not panic: a panic in a background task ends the process.
@@ -69,7 +69,7 @@ impl Running {
     }
 }
 
-/// What the gossip task reads from and writes to.
+/// The gossip task's ends of its channels.
 type GossipEnds = (watch::Sender<View>, mpsc::Receiver<GossipRequest>);
 
 impl Cluster {
@@ -113,7 +113,7 @@ impl Cluster {
         self.0.stage.borrow().authority().is_some_and(|authority| authority.groups.has_log_failed())
     }
 
-    /// Ends what writes metadata to the disk.
+    /// Shuts down the Raft groups, which write metadata to the disk.
     pub async fn close(&self) {
         let authority = self.0.stage.borrow().authority().cloned();
         if let Some(authority) = authority {
@@ -194,7 +194,7 @@ impl Core {
             () = until_true(left.clone()) => None,
             ended = &mut gossip => Some(why_ended(ended, "gossip")),
             ended = &mut grpc => Some(why_ended(ended, "the RPC server")),
-            // Without gossip nobody joins, and gossip knows why it has ended.
+            // Joining fails if gossip has stopped. In that case, gossip's error is the real cause.
             failed = self.join(seeds_now) => match failed {
                 Err(_) if self.gossip.is_closed() => Some(why_ended((&mut gossip).await, "gossip")),
                 failed => failed.err(),
@@ -212,7 +212,7 @@ impl Core {
         self.positions.save(&self.node.data.positions_path());
     }
 
-    /// The server and the clients for calls between nodes.
+    /// Prepares the gossip task, the gRPC server and the seed resolver.
     async fn open(
         &self,
         sockets: Sockets,
@@ -223,7 +223,7 @@ impl Core {
         impl Future<Output = anyhow::Result<()>> + Send + use<>,
         (Names, watch::Sender<Seeds>, watch::Receiver<Seeds>),
     )> {
-        // They belong to the runtime that listens.
+        // The sockets must be registered with the runtime that serves them.
         let (udp, tcp) = (UdpSocket::from_std(sockets.gossip)?, TcpListener::from_std(sockets.grpc)?);
         let mut names = Names::new(self.options.join.clone(), self.node.me.clone());
         let seeds = names.look_up().await;
@@ -270,7 +270,7 @@ impl Core {
         Ok(Membership::new(config, self.node.started.elapsed()))
     }
 
-    /// Logs now and then what the node waits for, until it is ready.
+    /// Logs periodically why the node is not ready, until it is.
     async fn log_waiting(self: Arc<Self>) {
         loop {
             tokio::time::sleep(LOG_WAITING_EVERY).await;
@@ -281,7 +281,8 @@ impl Core {
         }
     }
 
-    /// Joins the cluster, starts to serve, and watches. Returns only the reason why the node must stop.
+    /// Joins the cluster, starts to serve, and runs the background tasks. Returns only when the node must
+    /// stop.
     async fn join(&self, seeds: watch::Receiver<Seeds>) -> anyhow::Result<()> {
         let joining = &self.joining(seeds);
         let data = &self.node.data;
@@ -390,7 +391,7 @@ impl Core {
         Ok(Authority { me: id, voter, groups, placement: Arc::clone(placement) })
     }
 
-    /// All replicas, this node's among them.
+    /// Creates the clients for all replicas, including the local one.
     fn peers(&self, authority: &Authority, admission: Admission) -> Arc<NodePeers> {
         let placement = &authority.placement;
         let (me, engine) = (self.node.me.id.clone(), self.node.engine.clone());
@@ -406,7 +407,7 @@ impl Core {
         })
     }
 
-    /// Starts to serve.
+    /// Creates the coordinator and enters the serving stage.
     fn open_doors(&self, authority: &Authority, peers: &Arc<NodePeers>) -> Arc<Serving> {
         let mut registry = self.node.registry.lock();
         let transfers = Transfers::new(Arc::clone(peers), self.options.moves_rate.clone(), &mut registry);

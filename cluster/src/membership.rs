@@ -1,4 +1,4 @@
-//! Membership: which nodes belong to the cluster, which are alive, and how they are.
+//! Membership: this node's identity and data directory, gossip, and the health of its peers.
 
 pub(crate) mod behind;
 pub(crate) mod durability;

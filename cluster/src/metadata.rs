@@ -1,4 +1,4 @@
-//! The cluster's metadata: the Raft groups, their leaders, and how other nodes reach these.
+//! The cluster's metadata: the Raft groups, their reconciler, and the client that reaches their leaders.
 
 pub(crate) mod authority;
 pub(crate) mod questions;

@@ -1,4 +1,4 @@
-//! What operators ask of the cluster.
+//! Operator commands and reports, as methods of the cluster handle.
 
 pub(crate) mod deletions;
 pub(crate) mod health;

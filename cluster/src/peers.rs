@@ -1,4 +1,5 @@
-//! Calls between nodes: connections, their secret and their messages, and the local replica that answers reads and writes.
+//! Calls between nodes: connections, authentication, messages, and the local replica that serves reads and
+//! writes.
 
 pub(crate) mod clients;
 pub(crate) mod greetings;

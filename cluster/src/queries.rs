@@ -1,4 +1,4 @@
-//! Has another member answer a query.
+//! Forwards a query to another member and streams its response.
 
 use std::time::Duration;
 
@@ -10,11 +10,12 @@ use saturn_ring::NodeId;
 use crate::core::Cluster;
 use crate::peers::queries::PeerAnswer;
 
-/// After so long without an answer, a node is asked whether it is still there, and has as long to say so.
+/// The interval at which a node that has not responded yet is probed, and the timeout of each probe.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 impl Cluster {
-    /// Has another member answer a query. `None`: it does not, but others can.
+    /// Forwards a query to another member. Returns `None` if that member does not respond, in which case
+    /// another one can serve the query.
     pub async fn query(&self, node: &NodeId, query: peer::QueryRequest) -> Option<PeerAnswer> {
         let placement = self.authority().ok()?.placement.load();
         let address = self.0.view.borrow().member(node)?.member.grpc_addr;
@@ -26,7 +27,7 @@ impl Cluster {
             let first = pieces.message().await.ok()??;
             Some((first, pieces))
         };
-        // A query may take long, and a node that hangs takes for ever.
+        // A query may legitimately take long, so probes distinguish it from a node that hangs.
         let hanging = async {
             let mut client = self.0.connections.reader(address);
             loop {

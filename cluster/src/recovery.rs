@@ -46,7 +46,7 @@ pub(crate) struct NodeState {
     pub(crate) incomplete_shards: usize,
 }
 
-/// Carries out the steps on this node.
+/// Carries out the recovery steps on this node.
 #[derive(Clone)]
 pub(crate) struct Participant {
     pub(crate) me: Member,
@@ -92,7 +92,7 @@ pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::R
         serde_json::from_slice(&bytes).with_context(|| format!("{} is damaged", file.display()))?;
     let (raft, placement) = (data.raft_path(), &recovery.placement);
     let (new, former) = (raft.with_extension("new"), raft.with_extension("before-recovery"));
-    // It says that `new` was written completely.
+    // This marker file says that `new` was written completely.
     let written = raft.with_extension(format!("recovered-{}", placement.cluster));
     if !written.exists() {
         remove(&new)?;

@@ -1,4 +1,4 @@
-//! Reports for operators and `/metrics`: the ring, from placement and gossip, and the health of this node.
+//! The ring report for operators and `/metrics`, which combines the placement, gossip and peer health.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Error as FmtError;
@@ -22,7 +22,7 @@ use crate::membership::neighbours::Neighbours;
 use crate::metadata::raft::{GroupId, Groups};
 use crate::stage::{LocalNode, Options, Stage};
 
-/// Puts placement and gossip together when asked.
+/// Builds the ring report on demand.
 #[derive(Clone)]
 pub(crate) struct RingStatus {
     view: watch::Receiver<View>,
@@ -41,11 +41,11 @@ pub(crate) struct RingStatus {
 #[derive(Clone, Default)]
 pub(crate) struct PlannedMoves(Arc<Mutex<Option<Planned>>>);
 
-/// A placement and its moves.
+/// A placement and its number of planned moves.
 type Planned = (Arc<Placement>, Option<usize>);
 
 impl PlannedMoves {
-    /// `None` if the members cannot hold what they should.
+    /// Returns the number of planned moves, or `None` if there are too few members for the placement.
     fn of(&self, placement: &Arc<Placement>) -> Option<usize> {
         let mut last = self.0.lock();
         if let Some((known, moves)) = &*last
@@ -97,7 +97,7 @@ impl RingStatus {
         let placement = loaded.as_deref();
         let registered: BTreeMap<&NodeId, &PlacementMember> =
             placement.iter().flat_map(|p| &p.members).map(|m| (&m.id, m)).collect();
-        // A node that was removed and does not answer is not reported.
+        // A node that was removed and is not alive is not reported.
         let concerns = |state: &&MemberState| {
             let is_member = placement.is_none() || registered.contains_key(&state.member.id);
             is_member || state.liveness == Liveness::Alive
@@ -217,7 +217,7 @@ fn standing_text(registered: Option<&PlacementMember>) -> &'static str {
 /// Per shard: replicas alive, slots, quorum.
 fn alive_replicas(view: &View, placement: Option<&Placement>) -> Vec<(usize, usize, usize)> {
     let Some(placement) = placement else { return Vec::new() };
-    // A node that runs with another data directory is no replica until the cluster has let it in.
+    // A node that runs with another data directory is not a replica until the cluster has accepted it.
     let is_up = |member: &&PlacementMember| {
         view.is_alive(&member.id)
             && view.member(&member.id).is_some_and(|state| state.member.generation == member.generation)
@@ -236,7 +236,7 @@ fn state_text(state: Option<&MemberState>, registered: Option<&PlacementMember>)
     liveness_text(state.liveness)
 }
 
-/// What the operator reads of it.
+/// Returns the name of a liveness state in reports.
 pub(crate) fn liveness_text(liveness: Liveness) -> &'static str {
     match liveness {
         Liveness::Alive => "alive",

@@ -1,8 +1,10 @@
-//! Rows that shards' Raft groups hold for the rest of a node: rules, alerts, silences, and what the archive has.
+//! The shard store: a key-value store in each shard's Raft group, which holds rules, alerts, silences and the
+//! archive index.
 //!
-//! Only the leader of a group changes its rows, and only within one term of office, a [`Lead`]. So a leader that was
-//! replaced without noticing cannot change anything. All other nodes ask the leader ([`Cluster::ask`]). What questions mean
-//! is not known here: they go to whoever holds the other end of [`LocalNode::questions`](crate::LocalNode).
+//! Only the leader of a group changes its entries, and only within one Raft term, a [`Leadership`]. So a
+//! leader that was replaced without noticing cannot change anything. All other nodes call the leader
+//! ([`Cluster::call_leader`]). This crate does not interpret their requests: it passes them to the receiver
+//! of [`LocalNode::service_requests`](crate::LocalNode).
 
 use bytes::Bytes;
 use saturn_model::ShardId;
@@ -15,7 +17,7 @@ use crate::metadata::authority::Authority;
 use crate::metadata::questions;
 use crate::metadata::raft::{MetaCommand, ProposeError, Row, RowsCommand};
 
-/// A shard whose Raft group this node leads, in one term of office.
+/// This node's leadership of a shard's Raft group in one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lead {
     /// The shard.
@@ -24,7 +26,7 @@ pub struct Lead {
 }
 
 impl Lead {
-    /// The number of the term, which no other leader of the group has.
+    /// Returns the Raft term, which no other leader of the group has.
     pub fn term(self) -> u64 {
         self.term
     }
@@ -37,8 +39,8 @@ impl Cluster {
         authority.groups.led().into_iter().map(|(shard, term)| Lead { shard, term }).collect()
     }
 
-    /// A lead with which rows can only be read, if the shard has no quorum and this node has a replica of it. These rows may lack
-    /// the last changes.
+    /// Returns a read-only handle for a shard that has no quorum, if this node has a replica of it. Its
+    /// entries may lack the last changes.
     pub fn stand_in(&self, shard: ShardId) -> Option<Lead> {
         let authority = self.authority().ok()?;
         let is_replica = authority.placement.load().record(shard)?.slots.contains(&authority.me);
@@ -46,10 +48,12 @@ impl Cluster {
         (is_replica && self.0.ring.lacks_quorum(shard)).then_some(Lead { shard, term: 0 })
     }
 
-    /// Returns if this node still leads a group, and has applied everything that was committed before the call.
+    /// Succeeds if this node still leads the group and has applied everything that was committed before the
+    /// call.
     ///
     /// # Errors
-    /// If it does not lead, or no majority confirms it.
+    ///
+    /// If it is not the leader, or no majority confirms it.
     pub async fn confirm(&self, lead: Lead) -> Result<(), Refusal> {
         let authority = self.authority()?;
         authority.groups.linearize(lead.shard.into()).await?;
@@ -59,19 +63,23 @@ impl Cluster {
         Err(Refusal::Unavailable(format!("another node leads the Raft group of shard {} now", lead.shard)))
     }
 
-    /// The rows of a shard that this node has applied, with their values, from those whose keys begin with `prefix`.
+    /// Returns the entries of a shard's store whose keys begin with `prefix`, as this node has applied them.
     ///
     /// # Errors
+    ///
     /// If they cannot be read.
     pub fn rows(&self, shard: ShardId, prefix: &str) -> Result<Vec<KeyValue>, Refusal> {
         let rows = self.authority()?.groups.rows(shard, prefix.as_bytes());
         rows.map_err(|error| Refusal::Unavailable(error.to_string()))
     }
 
-    /// Changes rows, all or none. If this fails, the change may still have taken effect: read the rows again.
+    /// Writes entries atomically. If this fails, the write may still have taken effect, so read the entries
+    /// again.
     ///
     /// # Errors
-    /// If this node does not lead any more, if there is no majority, or if some member runs a version without rows.
+    ///
+    /// If this node is no longer the leader, if there is no majority, or if some member runs a release
+    /// without shard stores.
     pub async fn write_rows(&self, lead: Lead, rows: Vec<Row>) -> Result<(), Refusal> {
         let authority = self.authority()?;
         if authority.groups.control().spoken().level() < LEVEL_OF_ROWS {
@@ -83,19 +91,21 @@ impl Cluster {
         proposed.map(drop).map_err(|error| Refusal::Unavailable(error.to_string()))
     }
 
-    /// Asks the leader of a shard's Raft group. A question may arrive twice.
+    /// Sends a service request to the leader of a shard's Raft group. The request may arrive twice.
     ///
     /// # Errors
-    /// If nobody answers.
+    ///
+    /// If no leader responds.
     pub async fn ask(&self, shard: ShardId, question: Bytes) -> Result<Bytes, Refusal> {
         let authority = self.authority()?;
         let ask = |node| self.ask_node(&authority, node, Some(shard), question.clone());
         authority.at_leader(shard.into(), ask).await.map_err(Refusal::from)
     }
 
-    /// Asks all members at once that are there.
+    /// Sends a service request to all live members concurrently.
     ///
     /// # Errors
+    ///
     /// If this node has not joined a cluster yet.
     pub async fn ask_members(
         &self,
@@ -117,15 +127,16 @@ impl Cluster {
         Ok(futures::future::join_all(answers).await)
     }
 
-    /// Asks one member.
+    /// Sends a service request to one member.
     ///
     /// # Errors
-    /// If it does not answer.
+    ///
+    /// If it does not respond.
     pub async fn ask_member(&self, node: NodeId, question: Bytes) -> Result<Bytes, Refusal> {
         Ok(self.ask_node(&self.authority()?, node, None, question).await?)
     }
 
-    /// The other voters of a shard's Raft group that are there: each could lead it.
+    /// Returns the other live voters of a shard's Raft group. Each of them could become its leader.
     pub fn followers(&self, shard: ShardId) -> Vec<NodeId> {
         let Ok(authority) = self.authority() else { return Vec::new() };
         let (view, placement) = (self.0.view.borrow(), authority.placement.load());
@@ -133,7 +144,8 @@ impl Cluster {
         voters.into_iter().filter(|id| *id != authority.me && view.is_alive(id)).collect()
     }
 
-    /// Asks the voters of a shard's Raft group to let this node lead it. They refuse while they hear from another leader.
+    /// Starts an election for this node in a shard's Raft group. The voters deny it while they hear from
+    /// another leader.
     pub async fn stand_for_election(&self, shard: ShardId) {
         if let Ok(authority) = self.authority() {
             authority.groups.elect(shard.into()).await;

@@ -37,14 +37,14 @@ use crate::shards::transfer::source;
 use crate::stage::Stage;
 use crate::steps;
 
-/// Size at which an answer's frame is sent.
+/// Size at which a frame of a response is sent.
 const FRAME_BYTES: usize = 1 << 20;
 /// Frames that may wait for the network before reading pauses.
 const FRAMES_WAITING_MAX: usize = 2;
-/// Batches of answers about labels that may wait.
+/// Maximum number of queued batches of label responses.
 const LABELS_WAITING_MAX: usize = 16;
 
-/// Answers other nodes.
+/// Handles the RPCs of other nodes.
 pub(crate) struct PeerService {
     pub(crate) me: Member,
     pub(crate) view: watch::Receiver<View>,
@@ -52,13 +52,13 @@ pub(crate) struct PeerService {
     pub(crate) is_founder: Arc<AtomicBool>,
     pub(crate) stage: watch::Receiver<Stage>,
     pub(crate) streams: source::Streams,
-    /// For all requests together.
+    /// The memory budget of all requests.
     pub(crate) memory: Memory,
     pub(crate) positions: Arc<Positions>,
     pub(crate) neighbours: Arc<Neighbours>,
-    /// Who answers what nodes ask about rows.
+    /// The channel to the services that handle opaque requests.
     pub(crate) questions: mpsc::Sender<Question>,
-    /// Who answers queries.
+    /// The channel to the handler of forwarded queries.
     pub(crate) queries: mpsc::Sender<PeerQuery>,
     pub(crate) recovery: Participant,
 }
@@ -85,7 +85,8 @@ impl PeerService {
         Ok((authority.placement, authority.groups))
     }
 
-    /// See `ConfirmReply`.
+    /// Returns whether this node has complete data and sees the node alive with this generation. See
+    /// `ConfirmReply`.
     fn vouches_for(&self, id: &NodeId, generation: Generation) -> bool {
         let view = self.view.borrow();
         let is_heard =
@@ -113,7 +114,7 @@ fn check_cluster(theirs: &[u8], placement: &PlacementHandle) -> Result<(), Statu
     }
 }
 
-/// Answers other nodes until `stop` resolves, and then completes the calls in progress.
+/// Serves other nodes until `stop` resolves, and then completes the calls in progress.
 pub(crate) fn serve(
     service: PeerService,
     (token, tls): (Token, Option<NodeTls>),
@@ -136,13 +137,13 @@ pub(crate) fn serve(
     async move { server.await.context("the RPC server failed") }
 }
 
-/// `Select` of `/saturn.Peer/Select`.
+/// Returns the method name of a gRPC path, such as `Select` for `/saturn.Peer/Select`.
 fn method(uri: &http::Uri) -> String {
     uri.path().rsplit('/').next().unwrap_or_default().to_owned()
 }
 
-/// Whether a group may not exist yet, which is so until the first change that it decides. `None` if there is no
-/// such group.
+/// Returns whether a group may still need to be created, which is the case until it commits its first change.
+/// Returns `None` if there is no such group.
 fn founding_of(placement: &Placement, group: GroupId) -> Option<Founding> {
     let is_first = match group.shard() {
         Some(shard) => placement.record(shard)?.epoch == Epoch::FIRST,
@@ -248,7 +249,7 @@ impl Peer for PeerService {
         let is_together = message.together;
         let (replies, answers) = mpsc::channel(LABELS_WAITING_MAX);
         let answering = async move {
-            // Whoever asked sees that shards are missing.
+            // The caller notices that shards are missing.
             if let Err(error) = replica.labels(request, replies).await {
                 tracing::warn!(%error, "cannot answer a label query of another node");
             }
@@ -365,7 +366,7 @@ impl Peer for PeerService {
         let (placement, groups) = self.metadata(&message.cluster)?;
         let founding = founding_of(&placement.load(), GroupId(message.group))
             .ok_or_else(|| Status::invalid_argument(format!("there is no Raft group {}", message.group)))?;
-        // A caller that hangs up must not stop an answer half way.
+        // The handler runs in its own task, so that a caller that hangs up does not cancel it.
         let answer = tokio::spawn(async move { groups.answer(&message, founding).await });
         let payload = answer.await.map_err(|e| Status::internal(e.to_string()))?;
         let payload = payload.map_err(|e| Status::failed_precondition(format!("{e:#}")))?;

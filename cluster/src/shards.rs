@@ -1,4 +1,4 @@
-//! Transfers of samples between nodes: moves and repair; and deletions.
+//! Shard maintenance: moves, repair, deletions, and the transfers of samples between nodes.
 
 pub(crate) mod agreement;
 pub(crate) mod deletions;

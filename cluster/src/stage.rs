@@ -1,4 +1,4 @@
-//! How far a node is on its way into its cluster, and what it brings along.
+//! The stages of joining a cluster, and the options and resources with which a node starts.
 
 use std::net;
 use std::sync::Arc;
@@ -29,15 +29,15 @@ use crate::shards::transfer::pace::MovesRate;
 /// The operator's settings for a node's part in its cluster.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What it is.
+    /// Whether the node is a member or a frontend.
     pub role: Role,
     /// Gossip addresses `HOST:PORT` of the members. Empty: this node is alone.
     pub join: Vec<String>,
-    /// Least number of nodes that form a new cluster; 0: it follows from the list.
+    /// Minimum number of nodes that form a new cluster. With 0, it follows from the join list.
     pub expected: usize,
-    /// Copies of every sample.
+    /// Number of replicas of each shard.
     pub replication_factor: u8,
-    /// Parts that the data is divided into.
+    /// Number of shards.
     pub shards: u16,
     /// Share of data that this node should hold, relative to the others of its zone.
     pub weight: u32,
@@ -45,72 +45,73 @@ pub struct Options {
     pub secret: Option<SecretFile>,
     /// Certificates for connections with other nodes. Without them, these have no TLS.
     pub tls: Option<NodeTls>,
-    /// Bytes of moving shards that the node receives per second at most.
+    /// Rate limit for incoming shard transfers.
     pub moves_rate: MovesRate,
-    /// Tenant settings until the cluster has decided its own. A new cluster takes over those of its first node.
+    /// The tenant settings to use until the cluster has initialised its own. A new cluster takes over those
+    /// of its first node.
     pub tenants: Arc<Tenants>,
-    /// The part of them that was set by flags. These are ignored once the cluster has other values.
+    /// The tenant settings that were set by flags. They are ignored once the cluster has other values.
     pub tenant_flags: Vec<TenantFlag>,
-    /// Reads a selector of series, as queries have them, or says what is wrong with it.
+    /// Parses a PromQL series selector.
     pub selector: fn(&str) -> Result<Vec<Matcher>, String>,
-    /// The same as flags with their texts, for members that run older versions.
+    /// The tenant settings as flags with formatted values, for members that run older releases.
     pub tenant_texts: Vec<SettingText>,
 }
 
-/// A node that has its storage open.
+/// The resources of this node, with its storage already open.
 pub struct LocalNode {
-    /// What the others are told of it.
+    /// The identity and addresses that it announces.
     pub me: Member,
     /// Its data directory.
     pub data: DataDir,
-    /// Which time it is.
+    /// Its clock.
     pub clock: Arc<Clock>,
     /// Its storage.
     pub engine: Engine,
-    /// For all requests together.
+    /// The memory budget of all requests.
     pub memory: Memory,
-    /// What it counts.
+    /// Its metrics registry.
     pub registry: Arc<Mutex<Registry>>,
     /// When its process started.
     pub started: Instant,
-    /// Who answers what nodes ask about rows.
+    /// The channel to the services that handle opaque requests from other nodes.
     pub questions: mpsc::Sender<Question>,
-    /// Who answers queries of other nodes.
+    /// The channel to the handler of forwarded queries.
     pub queries: mpsc::Sender<PeerQuery>,
 }
 
-/// Where other nodes reach this one.
+/// The sockets on which other nodes reach this one.
 pub struct Sockets {
-    /// For calls.
+    /// The gRPC listener.
     pub grpc: net::TcpListener,
-    /// For gossip.
+    /// The gossip socket.
     pub gossip: net::UdpSocket,
 }
 
-/// What a node can do once the cluster has confirmed it as a member.
+/// The handles for reads and writes, available once the cluster has confirmed the node.
 #[derive(Clone)]
 pub struct Doors {
-    /// All replicas.
+    /// The coordinator over all replicas.
     pub coordinator: Coordinator,
-    /// This node's.
+    /// The local replica.
     pub replica: Replica,
 }
 
-/// How far a node has joined its cluster. Each stage has what the stages before it have.
+/// How far a node has joined its cluster. Each stage includes the resources of the earlier ones.
 #[derive(Clone, Default)]
 pub(crate) enum Stage {
-    /// It waits for a placement.
+    /// The node waits for a placement.
     #[default]
     Joining,
-    /// It has a placement, and asks the others for the last durable position of its log.
+    /// The node has a placement, and requests its last durable WAL position from its peers.
     Placed(Arc<PlacementHandle>),
-    /// It takes part in Raft groups, and waits to be confirmed as a member.
+    /// The node takes part in Raft groups, and waits to be confirmed as a member.
     Deciding(Authority),
-    /// It stores and answers.
+    /// The node serves reads and writes.
     Serving(Arc<Serving>),
 }
 
-/// What serves.
+/// The resources of a node that is serving.
 pub(crate) struct Serving {
     pub(crate) authority: Authority,
     pub(crate) doors: Doors,

@@ -1,8 +1,9 @@
-//! Kills this process at a named step of a move, of an alert or of the archive, as SIGKILL would: it flushes nothing and tells nobody.
+//! Failpoints that kill this process at a named step of a move, an alert or an archive upload. Like SIGKILL,
+//! they flush nothing and notify no other node.
 //!
-//! The black-box tests set [`SETTING`] to one of [`STEPS`], [`ALERTING_STEPS`] or [`ARCHIVE_STEPS`]. The steps are failpoints
-//! of the `fail` crate, which exist only in binaries that are built together with those tests
-//! (`chaos-tests/Cargo.toml`). All other binaries refuse to start if the variable is set.
+//! The black-box tests set [`ENV_VAR`] to one of the names in `ring/src/failpoints.rs`. The failpoints use
+//! the `fail` crate, and exist only in binaries that are built together with those tests
+//! (`chaos-tests/Cargo.toml`). All other binaries fail to start if the variable is set.
 
 use std::io::Write as _;
 
@@ -11,13 +12,14 @@ use saturn_model::ShardId;
 use saturn_ring::RecordStep;
 use saturn_ring::steps::{ALERTING_STEPS, ARCHIVE_STEPS, STEPS};
 
-/// Environment variable that names the step.
+/// Environment variable that names the failpoint.
 const SETTING: &str = "SATURN_DIE_AT";
 
-/// Activates the step that the environment names, if any.
+/// Activates the failpoint that the environment names, if any.
 ///
 /// # Errors
-/// If there is no such step, or none at all in this binary.
+///
+/// If there is no such failpoint, or this binary has none at all.
 pub fn arm() -> anyhow::Result<()> {
     let Ok(step) = std::env::var(SETTING) else { return Ok(()) };
     ensure!(fail::has_failpoints(), "{SETTING} is set, but this binary was built without steps to die at");
@@ -29,7 +31,7 @@ pub fn arm() -> anyhow::Result<()> {
 fn die(step: &str) {
     let _ = writeln!(std::io::stderr(), "saturn: dies at {step:?}, as {SETTING} says");
     let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
-    // No thread gets further than the signal.
+    // The signal stops all threads, so this is only a fallback.
     std::process::abort()
 }
 
@@ -39,7 +41,7 @@ fn is_known(step: &str) -> bool {
         || ARCHIVE_STEPS.contains(&step)
 }
 
-/// This node is at `step`.
+/// Kills the process if the failpoint `step` is active.
 pub fn reach(step: &str) {
     if fail::has_failpoints() {
         assert!(is_known(step), "{step:?} is not in the list of steps");

@@ -1,6 +1,8 @@
-//! Background tasks that the node needs. Nobody waits for their results, so a panic would go unnoticed, and work
-//! that the task had marked as in progress would stay marked. So a panic ends the node, like a power cut:
-//! acknowledged data is on the disk, the other replicas continue, and the process supervisor restarts the node.
+//! Supervised background tasks, whose panic stops the node.
+//!
+//! No caller waits for their results, so a panic would go unnoticed, and work that the task had marked as in
+//! progress would stay marked. Stopping is as safe as a power cut: acknowledged data is on the disk, the
+//! other replicas continue, and the process supervisor restarts the node.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::LazyLock;
@@ -9,7 +11,7 @@ use futures::FutureExt as _;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// How many threads can run at the same time. The system is asked once, for that takes a while.
+/// Returns how many threads can run in parallel. The value is cached, because querying it is slow.
 pub fn cores() -> usize {
     static CORES: LazyLock<usize> =
         LazyLock::new(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get));
@@ -40,7 +42,7 @@ pub async fn until_true(mut flag: watch::Receiver<bool>) {
     let _ = flag.wait_for(|set| *set).await;
 }
 
-/// Work that ends when this is dropped.
+/// A background task that is aborted when this handle is dropped.
 pub struct Task(JoinHandle<()>);
 
 impl Task {
@@ -63,7 +65,7 @@ mod tests {
 
     use super::*;
 
-    /// Tells this test that it is the process that ends.
+    /// Environment variable that marks the child process, which is expected to abort.
     const ENDS: &str = "TEST_ENDS";
     const SIGABRT: i32 = 6;
 

@@ -1,4 +1,5 @@
-//! The cluster confirms that this node is a member with this very disk, and that the disk has lost nothing.
+//! Member registration: the cluster confirms that this node is a member with this data directory, and that
+//! its disk has lost no data.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -20,23 +21,24 @@ use crate::metadata::authority::Authority;
 use crate::metadata::raft::{GroupId, ProposeError, Voter};
 use crate::peers::wire;
 
-/// Time between two questions for the remembered position of this node's log.
+/// Interval between requests for the remembered WAL position of this node.
 const ASK_EVERY: Duration = Duration::from_millis(100);
-/// How long the other replicas must know only this process under its name before it takes the place of a lost data directory.
-/// A process that has the name already defends it within that time.
+/// How long the other replicas must know only this process under its id before it replaces a lost data
+/// directory. A process that already has the id defends it within that time.
 const VOUCHED_FOR: Duration = Duration::from_secs(10);
 /// Time between two attempts to be confirmed.
 const CONFIRM_EVERY: Duration = Duration::from_millis(300);
 /// How long a node waits for the remembered position from members that gossip does not report as down.
 const REMEMBER_WITHIN: Duration = Duration::from_secs(2);
-/// How long if gossip has heard of nobody yet.
+/// How long it waits if gossip has not reported any member yet.
 const ANYBODY_WITHIN: Duration = Duration::from_secs(10);
 /// How long a node waits before it changes its generation after a loss. If its data directory is a copy and the
 /// original still runs, gossip reports that within this time, and this node ends.
 const BEFORE_RENEWAL: Duration = Duration::from_secs(10);
 
-/// Asks the members for the durable position of this node's log, before the node does anything else. Returns an
-/// error if the disk has lost data: the node then restarts under a new generation, see `durability.rs`.
+/// Requests the last durable WAL position of this node from the members, before the node does anything else.
+/// Returns an error if the disk has lost data: the node then restarts under a new generation, see
+/// `durability.rs`.
 pub(crate) async fn recall(placement: &Placement, joining: &Joining) -> anyhow::Result<()> {
     let recovered = joining.positions.recovered();
     let remembered = if joining.data.was_member() { remembered(placement, joining).await } else { None };
@@ -90,7 +92,7 @@ async fn remembered(placement: &Placement, joining: &Joining) -> Option<DurableP
     remembered
 }
 
-/// What a member says about this node.
+/// Requests a member's view of this node.
 async fn ask(cluster: ClusterId, member: &Member, joining: &Joining) -> Result<ConfirmReply, tonic::Status> {
     let mut client = joining.connections.control(member.grpc_addr);
     let message = ConfirmRequest {
@@ -104,8 +106,8 @@ async fn ask(cluster: ClusterId, member: &Member, joining: &Joining) -> Result<C
     Ok(reply.into_inner())
 }
 
-/// Returns when the cluster has confirmed this node, with this very disk, as a member. The node serves nothing
-/// before that. A node that is not in the member list joins it.
+/// Returns when the cluster has confirmed this node, with this data directory, as a member. The node serves
+/// nothing before that. A node that is not in the member list joins it.
 pub(crate) async fn become_member(
     authority: &Authority,
     joining: &Joining,
@@ -162,8 +164,9 @@ pub(crate) async fn become_member(
     }
 }
 
-/// Has this new data directory take the place of a lost one, if the other replicas have all that the lost one held, and
-/// have vouched for this node for long enough. Until then, or until the operator decides, the node waits. Returns for what.
+/// Registers this new data directory in place of a lost one, once the other replicas have all its data and
+/// have vouched for this node for long enough. Until then, or until the operator decides, the node waits.
+/// Returns the reason for waiting.
 async fn take_place(
     authority: &Authority,
     joining: &Joining,
@@ -209,7 +212,7 @@ async fn take_place(
     ))
 }
 
-/// Returns when the cluster has answered this frontend.
+/// Returns when the cluster has accepted this node as a frontend.
 pub(crate) async fn become_frontend(authority: &Authority, joining: &Joining) -> anyhow::Result<()> {
     let me = &joining.me.id;
     if joining.data.was_member() {
@@ -237,8 +240,8 @@ pub(crate) async fn become_frontend(authority: &Authority, joining: &Joining) ->
     }
 }
 
-/// Whether this new directory holds slots that a lost one held before. Other new nodes hold no slots, except for
-/// the founders.
+/// Returns whether this new directory holds slots that a lost one held before. Other new nodes hold no slots,
+/// except for the initial members.
 fn stands_in(authority: &Authority, joining: &Joining) -> bool {
     let placement = authority.placement.load();
     let is_founder = placement.version == 1 || joining.is_founder.load(Ordering::Acquire);
@@ -246,11 +249,11 @@ fn stands_in(authority: &Authority, joining: &Joining) -> bool {
     !joining.data.was_member() && !is_founder && fills_slots
 }
 
-/// Why a node is not confirmed.
+/// The reason why a node is not confirmed.
 enum Unconfirmed {
-    /// It is not the member that it says it is.
+    /// The cluster does not know the node as the member that it claims to be.
     No(String),
-    /// Nobody could say.
+    /// No member could decide.
     Unknown(String),
 }
 
@@ -275,7 +278,7 @@ async fn adopt_from(authority: &Authority, reply: &ConfirmReply) -> Result<(), S
     authority.adopt(theirs).await.map(drop).map_err(|error| format!("{error:#}"))
 }
 
-/// The verdict of the member list's leader about this node; never [`Verdict::Unknown`].
+/// Requests the verdict of the member list's leader about this node. It is never [`Verdict::Unknown`].
 async fn ask_leader(authority: &Authority) -> Result<ConfirmReply, Unconfirmed> {
     let placement = authority.placement.load();
     let control = authority.groups.control();
@@ -318,7 +321,7 @@ async fn ask_leader(authority: &Authority) -> Result<ConfirmReply, Unconfirmed> 
     Err(Unconfirmed::Unknown(last))
 }
 
-/// Whether a node is a member. Only the leader of the member list can say.
+/// Decides whether a node is a member. Only the leader of the member list gives a verdict.
 pub(crate) async fn judge(
     Authority { groups, placement, .. }: &Authority,
     node: &NodeId,

@@ -1,5 +1,5 @@
-//! Finds the placement under which the node serves: its own from an earlier run, the one that it forms as the founder, or
-//! the one that it fetches from a member.
+//! Obtains the placement under which the node serves: it loads its own from an earlier run, forms one as the
+//! bootstrap node, or fetches one from a member.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,13 +25,13 @@ use crate::peers::replica::Admission;
 use crate::peers::wire;
 use crate::shards::deletions;
 
-/// How long a member may take to say whether it agrees.
+/// How long a member may take to respond to a formation proposal.
 const AGREE_WITHIN: Duration = Duration::from_secs(2);
 /// If a node finds itself among nodes of another cluster within this time after its start, it leaves.
 const STRANGERS_WITHIN: Duration = Duration::from_secs(60);
 
-/// Returns the placement to serve under and the lock that gates appends. A changed placement is in force once
-/// this node has carried out the deletions of its shards; appends are locked out meanwhile.
+/// Returns the placement to serve under and the locks that guard appends. A changed placement is in force
+/// once this node has applied the deletions of its shards; appends are blocked meanwhile.
 pub(crate) async fn establish(
     joining: &Joining,
     engine: &Engine,
@@ -82,14 +82,14 @@ async fn form_or_pull(joining: &Joining) -> anyhow::Result<Placement> {
         }
         let changed = tokio::time::timeout(Duration::from_millis(500), view.changed()).await;
         if let Ok(Err(_)) = changed {
-            // Its last ends are closed one after the other.
+            // The gossip task closes its channels one after the other.
             joining.gossip.closed().await;
             bail!("the gossip task stopped unexpectedly");
         }
     }
 }
 
-/// Looks once at the other members. Returns a placement, or `None` for another round.
+/// Runs one round of the formation rules. Returns a placement, or `None` if another round is needed.
 async fn step(joining: &Joining, seeds: &Seeds, view: &View) -> anyhow::Result<Option<Placement>> {
     let seen = FormationView {
         now: joining.started.elapsed(),
@@ -137,8 +137,8 @@ async fn step(joining: &Joining, seeds: &Seeds, view: &View) -> anyhow::Result<O
     }
 }
 
-/// Asks all others whether this node may form the cluster. Returns the nodes that will store samples, or the
-/// first objection.
+/// Proposes to all other live nodes that this node forms the cluster. Returns the nodes that will store
+/// samples, or the first objection.
 async fn ask_to_found(
     joining: &Joining,
     alive: &[PlacementMember],
@@ -168,7 +168,7 @@ async fn ask_to_found(
     Ok(members.into_iter().flatten().cloned().collect())
 }
 
-/// Whether this node lets another one form the cluster; the error says why not.
+/// Handles another node's proposal to form the cluster. The error is this node's objection.
 pub(crate) fn answer_founder(
     me: &Member,
     view: &View,
@@ -191,7 +191,7 @@ pub(crate) fn answer_founder(
     }
 }
 
-/// Fetches the placement from the first of `holders` that answers.
+/// Fetches the placement from the first of `holders` that responds.
 async fn pull(joining: &Joining, holders: &[Member]) -> Option<Placement> {
     for holder in holders {
         let mut client = joining.connections.reader(holder.grpc_addr);
@@ -224,8 +224,9 @@ async fn pull(joining: &Joining, holders: &[Member]) -> Option<Placement> {
     None
 }
 
-/// Returns an error if the members in the join list belong to another cluster. If nobody ever confirmed this
-/// node's cluster, because its founder ended too early, the node forgets that cluster and joins the others.
+/// Returns an error if the members in the join list belong to another cluster. If this node's cluster was
+/// never confirmed, because its bootstrap node stopped too early, the node discards that cluster and joins
+/// the others.
 pub(crate) async fn watch_for_strangers(
     placement: Arc<PlacementHandle>,
     (me, data): (Member, DataDir),

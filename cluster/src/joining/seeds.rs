@@ -1,4 +1,4 @@
-//! The addresses that `--cluster.join` leads to.
+//! Resolves the entries of `--cluster.join` to seed addresses.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,26 +11,26 @@ use crate::membership::gossip::{GossipRequest, View};
 
 /// How often names of the join list are looked up while members are missing.
 const RESOLVE_SOON: Duration = Duration::from_secs(5);
-/// How often else: their addresses may change.
+/// How often they are looked up otherwise, because their addresses may change.
 const RESOLVE_EVERY: Duration = Duration::from_secs(60);
 /// How long a look-up may take.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(5);
 
-/// Where the join list leads to.
+/// The resolved join list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Seeds {
     /// All addresses of all entries.
     pub(crate) addresses: Vec<SocketAddr>,
-    /// Entries that never led anywhere.
+    /// Entries that have never resolved.
     pub(crate) unresolved: Vec<String>,
 }
 
-/// Resolves the names of the join list again and again: their addresses change, and a name may have many members'
-/// addresses.
+/// Resolves the names of the join list periodically. Their addresses change, and one name may resolve to many
+/// members.
 pub(crate) struct Names {
     join: Vec<String>,
     me: Member,
-    /// What each entry last led to.
+    /// The last addresses of each entry.
     found: Vec<Vec<SocketAddr>>,
 }
 
@@ -47,7 +47,7 @@ impl Names {
         for ((entry, found), answer) in self.join.iter().zip(&mut self.found).zip(answers) {
             let error = match answer {
                 Ok(Ok(addresses)) => {
-                    // A host may have addresses of the other family, too, on which nobody listens.
+                    // A host may also have addresses of the other IP family, on which no node listens.
                     let (alike, others): (Vec<_>, Vec<_>) =
                         addresses.partition(|address| address.is_ipv6() == is_ipv6);
                     *found = if alike.is_empty() { others } else { alike };
@@ -65,7 +65,7 @@ impl Names {
         Seeds { addresses, unresolved: never.map(|(entry, _)| entry.clone()).collect() }
     }
 
-    /// Goes on for ever, more often while members are missing.
+    /// Resolves the names forever, more often while members are missing.
     pub(crate) async fn follow(
         mut self,
         seeds: watch::Sender<Seeds>,
@@ -86,7 +86,7 @@ impl Names {
             };
             if *seeds.borrow() != now {
                 if gossip.send(GossipRequest::SetSeeds(now.addresses.clone())).await.is_err() {
-                    return; // The node ends.
+                    return; // The node is stopping.
                 }
                 seeds.send_replace(now);
             }

@@ -1,4 +1,4 @@
-//! Whether this node may miss writes that the others have acknowledged.
+//! Tracks whether this node is catching up, meaning that it may lack writes that a quorum has acknowledged.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use prometheus_client::registry::Registry;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Younger samples may not have reached all nodes yet: writes, and their rest in the background, end within this
-/// time.
+/// The time within which a write ends, including its background part. Younger samples may not have reached
+/// all nodes yet.
 pub(crate) const SETTLED: Duration = Duration::from_secs(12);
 
-/// Whether this node may miss writes that the others have acknowledged.
+/// Records that this node has missed writes, and wakes the repairer.
 #[derive(Debug, Default)]
 pub(crate) struct Behind {
-    /// Since when it may miss writes, and when it last learned of some.
+    /// The time since which the node may lack writes, and when it last learned of missed ones.
     missed: Mutex<Option<(i64, Instant)>>,
     pub(crate) wake: Notify,
     gauge: Gauge,
@@ -29,7 +29,7 @@ impl Behind {
         behind
     }
 
-    /// Writes may have gone past this node until now.
+    /// Records that this node may have missed writes until now.
     pub(crate) fn missed(&self, now_ms: i64) {
         let mut missed = self.missed.lock();
         let since_ms = missed.map_or(now_ms, |(since_ms, _)| since_ms);
@@ -38,7 +38,7 @@ impl Behind {
         self.wake.notify_one();
     }
 
-    /// Since when this node may miss writes.
+    /// Returns the time since which this node may lack writes.
     pub(crate) fn since_ms(&self) -> Option<i64> {
         self.missed.lock().map(|(since_ms, _)| since_ms)
     }
@@ -55,7 +55,7 @@ impl Behind {
         _ = tokio::time::timeout(2 * SETTLED, settled).await;
     }
 
-    /// What was missed before that moment is here.
+    /// Records that all writes missed before `until` have been repaired.
     pub(crate) fn caught_up(&self, until: Instant) {
         let mut missed = self.missed.lock();
         if missed.is_some_and(|(_, last)| last <= until) {

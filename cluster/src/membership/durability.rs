@@ -1,22 +1,24 @@
-//! Detects disks that lost acknowledged data, by comparing what nodes reported as durable with what they find.
+//! Detects disks that lost acknowledged data, by comparing the WAL position that a node reported as durable
+//! with the one it finds at startup.
 //!
-//! Every node reports the durable position of its log: in each gossip packet, and in each answer to a write, so
+//! Every node reports its durable WAL position in each gossip packet, and in each response to a write, so
 //! that a coordinator knows the positions of the replicas that acknowledged. The others remember the highest
-//! position of each data directory for as long as they run, and across a clean stop. A node that starts asks for it before it does
-//! anything else (`recall` in `joining/confirming.rs`). If its disk has less, the disk lost acknowledged data: either it
-//! lied about fdatasync, or an older copy replaced the data directory.
+//! position of each data directory for as long as they run, and across a clean stop. A starting node requests
+//! it before it does anything else (`check_for_data_loss` in `joining/registration.rs`). If its disk has
+//! less, the disk lost acknowledged data: either it did not honour fdatasync, or an older copy replaced the
+//! data directory.
 //!
-//! The node may also have lost Raft votes and entries, and a voter that forgets is worse than one that is gone.
-//! So it continues under a new generation with an empty Raft log (`identity.rs`), which the cluster accepts once
-//! (`MemberChange::Renew`). It keeps its samples and stores new writes, but answers no reads of a shard until it
-//! has copied everything that the shard's other nodes have (`repair.rs`).
+//! The node may also have lost Raft votes and entries, and a voter that forgets is worse than one that is
+//! gone. So it continues under a new generation with an empty Raft log (`data_dir.rs`), which the cluster
+//! accepts once (`MemberChange::Renew`). It keeps its samples and stores new writes, but serves no reads of a
+//! shard until it has copied everything that the shard's other nodes have (`repair.rs`).
 //!
-//! If a directory is lost altogether, the operator replaces it with an empty one under the same name (`saturnctl
-//! ring replace NODE NODE`). It is filled in the same way.
+//! If a directory is lost altogether, the operator replaces it with an empty one under the same name
+//! (`saturnctl ring replace NODE NODE`). It is filled in the same way.
 //!
-//! Two losses stay undetected: one after which every node that knew the position was killed, and one of the last
-//! moment before a node's end, in writes that it coordinated itself, because the others only hear of these with
-//! its next packet.
+//! Two kinds of loss stay undetected. One is a loss after which every node that knew the position was killed.
+//! The other affects the last writes that a node coordinated itself before it stopped, because its peers
+//! learn of those only with its next packet.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
@@ -41,11 +43,11 @@ const HEARD_MAX: usize = 10_000;
 /// A position in `positions.json`: node, generation, segment and offset.
 type Saved = (NodeId, Uuid, u64, u64);
 
-/// The durable positions of this node and of those that it has heard of.
+/// The durable WAL positions of this node and of its peers.
 pub(crate) struct Positions {
     engine: Engine,
     generation: Generation,
-    /// Whether others may be told.
+    /// Whether the startup check has passed, so that the own position may be reported.
     is_judged: AtomicBool,
     heard: Mutex<HashMap<(NodeId, Generation), DurablePosition>>,
 }
@@ -55,8 +57,9 @@ impl Positions {
         Self { engine, generation, is_judged: AtomicBool::new(false), heard: Mutex::default() }
     }
 
-    /// The durable position of this node's log. It is the lowest possible one until [`Positions::judged`]:
-    /// otherwise the others would remember a position of this run when they are asked for those of earlier runs.
+    /// Returns the durable position of this node's WAL. It is the lowest possible one until
+    /// [`DurablePositions::mark_verified`] is called. Otherwise the peers would return a position of this run
+    /// when the startup check requests those of earlier runs.
     pub(crate) fn own(&self) -> DurablePosition {
         if !self.is_judged.load(Ordering::Acquire) {
             return DurablePosition::default();
@@ -64,12 +67,12 @@ impl Positions {
         position(self.engine.durable_position())
     }
 
-    /// How far it was when it was opened.
+    /// Returns the WAL position that was found at startup.
     pub(crate) fn recovered(&self) -> DurablePosition {
         position(self.engine.recovered_position())
     }
 
-    /// To be called when the others have reported their positions and nothing was lost.
+    /// Call this once the peers have reported their positions and nothing was lost.
     pub(crate) fn judged(&self) {
         self.is_judged.store(true, Ordering::Release);
     }
@@ -84,8 +87,9 @@ impl Positions {
         }
     }
 
-    /// Stores the positions of the others, for the next start. It is not done while the node runs: disk snapshots of a running cluster are
-    /// never simultaneous, and if all of them were restored, the later ones would condemn the earlier ones.
+    /// Saves the peers' positions for the next start. This is done only at shutdown: disk snapshots of a
+    /// running cluster are never simultaneous, and if all of them were restored, the later ones would report
+    /// the earlier ones as having lost data.
     pub(crate) fn save(&self, file: &Path) {
         let heard = self.heard.lock().clone();
         let saved: Vec<Saved> = heard
@@ -99,7 +103,7 @@ impl Positions {
         }
     }
 
-    /// Takes over the positions of the last clean stop.
+    /// Loads the positions that the last clean stop saved.
     pub(crate) fn load(&self, file: &Path) {
         let saved: Vec<Saved> = std::fs::read(file)
             .ok()
@@ -115,12 +119,12 @@ impl Positions {
         self.heard.lock().get(&(node.clone(), generation)).copied()
     }
 
-    /// What goes with an answer to a write.
+    /// Returns the position to attach to a write response.
     pub(crate) fn own_message(&self) -> peer::DurablePosition {
         message(self.generation, self.own())
     }
 
-    /// What came with an answer to a write.
+    /// Records the position from a peer's write response.
     pub(crate) fn hear_message(&self, node: &NodeId, message: &peer::DurablePosition) {
         if let Ok(generation) = Uuid::from_slice(&message.generation) {
             self.hear(node, Generation(generation), position_from(message));
@@ -153,10 +157,10 @@ pub(crate) fn position_from(message: &peer::DurablePosition) -> DurablePosition 
     DurablePosition { segment, offset }
 }
 
-/// The shards in which this node may miss acknowledged data. It answers no reads of them.
+/// The shards in which this node may lack acknowledged data. It serves no reads of them.
 #[derive(Debug, Default)]
 pub(crate) struct LostShards {
-    /// How many there are in all.
+    /// Number of shards in the cluster.
     all: u16,
     shards: RwLock<BTreeSet<ShardId>>,
     left: Gauge,
@@ -165,7 +169,7 @@ pub(crate) struct LostShards {
 }
 
 impl LostShards {
-    /// For a node with these losses of its disk, in a cluster with so many shards.
+    /// Creates the set for a node with these disk losses, in a cluster of `shards` shards.
     pub(crate) fn new(losses: Losses, shards: u16, registry: &mut Registry) -> Self {
         let lost_shards = Self { all: shards, ..Self::default() };
         lost_shards.losses.inc_by(u64::from(losses.noticed));
@@ -188,7 +192,7 @@ impl LostShards {
         lost_shards
     }
 
-    /// To be called when this directory has replaced a lost one.
+    /// Marks all shards as lost, because this directory has replaced a lost one.
     pub(crate) fn stand_in(&self) {
         self.losses.inc();
         self.add_all();

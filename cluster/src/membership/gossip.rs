@@ -1,6 +1,6 @@
-//! Drives the membership core over a UDP socket.
+//! The gossip task, which drives the membership state machine over a UDP socket.
 //!
-//! One task owns the membership core and the socket. All others read the [`View`] that it publishes.
+//! One task owns the state machine and the socket. All others read the [`GossipView`] that it publishes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,18 +22,18 @@ const DATAGRAM_BYTES_MAX: usize = 2048;
 /// If another process turns out to use this node's id within this time after the start, the node ends.
 const GIVE_WAY_WITHIN: Duration = Duration::from_secs(60);
 
-/// What gossip knows, as of the last change.
+/// A snapshot of the gossip state, as of the last change.
 #[derive(Clone, Default)]
 pub(crate) struct View {
-    /// Everybody ever heard of, this node included.
+    /// All members seen so far, including this node.
     pub(crate) members: Arc<[MemberState]>,
-    /// Packets that were not let in, by reason.
+    /// Counts of dropped packets, by reason.
     pub(crate) dropped: Dropped,
-    /// A node with the same secret that belongs to another cluster, if one was heard of.
+    /// A node with the same secret that belongs to another cluster, if one was seen.
     pub(crate) foreign: Option<ForeignNode>,
 }
 
-/// Where a node of another cluster spoke from.
+/// The address and cluster id of a node of another cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct ForeignNode {
     pub(crate) address: SocketAddr,
@@ -41,7 +41,7 @@ pub(crate) struct ForeignNode {
 }
 
 impl View {
-    /// The member `id`, if it was ever heard of.
+    /// Returns the member `id`, if gossip has seen it.
     pub(crate) fn member(&self, id: &NodeId) -> Option<&MemberState> {
         self.members.iter().find(|state| state.member.id == *id)
     }
@@ -51,22 +51,22 @@ impl View {
         self.member(id).is_some_and(|state| state.liveness != Liveness::Down)
     }
 
-    /// Who else is alive than these.
+    /// Returns the live nodes that are not in `known`.
     pub(crate) fn alive_besides(&self, known: &[NodeId]) -> Vec<NodeId> {
         let alive = self.members.iter().filter(|state| state.liveness == Liveness::Alive);
         alive.map(|state| &state.member.id).filter(|id| !known.contains(id)).cloned().collect()
     }
 }
 
-/// What the gossip task is told.
+/// A command for the gossip task.
 pub(crate) enum GossipRequest {
     /// The node now belongs to this cluster and holds this version of its placement.
     SetPlacement(ClusterId, u64),
-    /// What the names of the join list resolve to now.
+    /// The join list now resolves to these addresses.
     SetSeeds(Vec<SocketAddr>),
     /// The cluster's secrets have changed.
     SetKeys(KeyRing),
-    /// Say goodbye and end.
+    /// Announce that the node leaves, and stop.
     Leave,
 }
 
@@ -98,7 +98,8 @@ pub(crate) async fn run(
                 Ok((len, from)) => {
                     membership.handle_packet(started.elapsed(), from, &buffer[..len], &mut actions);
                 }
-                // Linux reports an earlier packet's ICMP refusal here: the peer is down, not the socket.
+                // Linux reports the ICMP error of an earlier packet here. The peer is down, but the socket is
+                // fine.
                 Err(e) if e.kind() == std::io::ErrorKind::ConnectionRefused => {}
                 Err(e) => return Err(anyhow::Error::new(e).context("the gossip socket failed")),
             },
@@ -121,8 +122,7 @@ pub(crate) async fn run(
     }
 }
 
-/// The error of a node that has just started and ends, because the cluster listens to another process with its
-/// id.
+/// Returns the error message for a newly started node that stops because another process keeps its id.
 fn why_give_way(me: &Member, namesake: &Member) -> String {
     let Member { id, gossip_addr, .. } = namesake;
     if me.generation == namesake.generation {
@@ -139,8 +139,8 @@ fn why_give_way(me: &Member, namesake: &Member) -> String {
     )
 }
 
-/// Carries out the core's actions: sends packets, logs events, and publishes the view. Returns the process that
-/// has taken this node's id.
+/// Carries out the state machine's actions: sends packets, logs events, and publishes the view. Returns the
+/// process that has taken this node's id, if any.
 async fn perform(
     actions: &mut Vec<Action>,
     membership: &Membership,
@@ -176,7 +176,7 @@ async fn perform(
     }
     let dropped = membership.dropped();
     view.send_if_modified(|view| {
-        // Strangers can cause dropped packets, so these must not wake other tasks.
+        // Unauthenticated clients can cause dropped packets, so these must not wake other tasks.
         view.dropped = dropped;
         if view.members.iter().eq(membership.members()) && foreign.is_none() {
             return false;
@@ -208,7 +208,7 @@ fn log_event(event: &MembershipEvent) {
         MembershipEvent::PlacementVersion { member, version } => {
             tracing::debug!(node = %member.id, version, "member reported the version of its placement");
         }
-        // As often as it grows.
+        // Too frequent to log.
         MembershipEvent::DurablePosition { .. } => {}
         MembershipEvent::ForeignCluster { from, cluster } => {
             tracing::warn!(

@@ -1,11 +1,12 @@
-//! Who this data directory belongs to.
+//! The data directory: its identity files and the paths of its contents.
 //!
-//! `node.json` is written when the directory is first used. It holds the node id and the generation, a UUID that
-//! identifies this very disk and changes only if the disk lost acknowledged data. `placement.json` holds the
-//! cluster's placement as last adopted. The empty file `member` says that the cluster has once confirmed the node
-//! as a member: if the node was removed since then, the directory cannot be used any more. `losses.json` counts
-//! how often the disk lost acknowledged data (`durability.rs`), and is written before the directory gets its new
-//! generation. All files are replaced atomically: temporary file, fsync, rename, fsync of the directory.
+//! `node.json` is written when the directory is first used. It holds the node id and the generation, a UUID
+//! that identifies this disk and changes only if the disk lost acknowledged data. `placement.json` holds the
+//! cluster's placement as last adopted. The empty file `member` says that the cluster has once confirmed the
+//! node as a member: if the node was removed since then, the directory cannot be used any more. `losses.json`
+//! counts how often the disk lost acknowledged data (`durability.rs`), and is written before the directory
+//! gets its new generation. All files are replaced atomically: temporary file, fsync, rename, fsync of the
+//! directory.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -32,21 +33,21 @@ struct NodeFile {
 /// The contents of `losses.json`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Losses {
-    /// How many were noticed.
+    /// Number of detected losses.
     pub(crate) noticed: u32,
-    /// Whether the last one is still to be repaired.
+    /// Whether the last loss is still to be repaired.
     pub(crate) is_lacking: bool,
-    /// The generation of the directory before the last one.
+    /// The directory's generation before the last loss.
     pub(crate) former: Option<Uuid>,
 }
 
-/// What a node does in its cluster.
+/// The role of a node in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It stores its share, takes writes and answers queries.
+    /// A member stores its share of the shards, accepts writes and serves queries.
     Member,
-    /// It takes writes and answers queries, but stores nothing. It is in no member list, so it can come and go at
-    /// any time.
+    /// A frontend accepts writes and serves queries, but stores nothing. It is not in the member list, so it
+    /// can come and go at any time.
     Frontend,
 }
 
@@ -117,7 +118,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Tries whether the disk takes a durable write.
+    /// Checks that the disk accepts a durable write.
     pub fn probe(&self) -> anyhow::Result<()> {
         let file = self.path.join("probe");
         replace_file(&file, &[0; 4096])?;
@@ -159,12 +160,12 @@ impl DataDir {
         self.path.join("member").exists()
     }
 
-    /// Remembers that the node was.
+    /// Records that the node was confirmed as a member.
     pub(crate) fn remember_membership(&self) -> anyhow::Result<()> {
         if self.was_member() { Ok(()) } else { replace_file(&self.path.join("member"), b"") }
     }
 
-    /// What the disk is known to have lost.
+    /// Loads the record of the disk's data losses.
     pub(crate) fn load_losses(&self) -> anyhow::Result<Losses> {
         let file = self.path.join("losses.json");
         match fs::read(&file) {
@@ -176,7 +177,7 @@ impl DataDir {
         }
     }
 
-    /// Makes that durable.
+    /// Stores the record of the disk's data losses durably.
     pub(crate) fn save_losses(&self, losses: Losses) -> anyhow::Result<()> {
         replace_file(&self.path.join("losses.json"), &serde_json::to_vec_pretty(&losses)?)
     }
@@ -195,7 +196,7 @@ impl DataDir {
         Ok(Some(placement))
     }
 
-    /// The node belongs to no cluster from now on.
+    /// Removes the placement and the Raft log, so that the node belongs to no cluster.
     pub(crate) fn forget_placement(&self) -> anyhow::Result<()> {
         for path in [self.path.join("placement.json"), self.raft_path()] {
             let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
@@ -229,7 +230,7 @@ fn read_node_file(file: &Path) -> anyhow::Result<NodeFile> {
     Ok(node)
 }
 
-/// What a node says when it finds that it is no member any more.
+/// Returns the error message for a node that was removed from the cluster.
 pub(crate) fn forgotten(me: &NodeId) -> String {
     format!(
         "node {me} was removed from the cluster: to join it again, start the node with an empty --data-dir"

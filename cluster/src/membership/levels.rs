@@ -1,26 +1,28 @@
-//! The level of metadata that the members use.
+//! The metadata version that the members use.
 //!
-//! Every version reads all older levels, and writes the highest level that all members support. Group 0 decides
-//! that level ([`MemberChange::Speak`](saturn_ring::MemberChange::Speak)), so nodes can be upgraded one by one.
-//! Level 1 brought protobuf, and level 2 commands about tenants. The bytes are in `metadata/raft/format.rs`.
+//! Every release reads all older metadata versions, and writes the highest one that all members support.
+//! Group 0 decides that version
+//! ([`MemberChange::SetMetadataVersion`](saturn_ring::MemberChange::SetMetadataVersion)), so nodes can be
+//! upgraded one by one. Version 1 introduced protobuf, and version 2 the commands for tenants. The encoding
+//! is in `metadata/raft/format.rs`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The highest level that this version speaks.
+/// The highest metadata version that this release supports.
 pub(crate) const LEVEL: u32 = 7;
-/// From this level on, there are API keys.
+/// The first version with API keys.
 pub(crate) const LEVEL_OF_KEYS: u32 = 3;
-/// From this level on, the replication factor can change.
+/// The first version in which the replication factor can change.
 pub(crate) const LEVEL_OF_REPLICATION: u32 = 4;
-/// From this level on, shards' groups hold rows.
+/// The first version with shard stores.
 pub(crate) const LEVEL_OF_ROWS: u32 = 5;
-/// From this level on, API keys have settings.
+/// The first version in which API keys have settings.
 pub(crate) const LEVEL_OF_KEY_SETTINGS: u32 = 6;
-/// From this level on, tenants have ingest settings.
+/// The first version in which tenants have ingest settings.
 pub(crate) const LEVEL_OF_INGEST: u32 = 7;
 
-/// The level that all members support, as far as this node knows. It only grows. Clones share it.
+/// The metadata version that all members support, as far as this node knows. It only grows. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Spoken(Arc<AtomicU32>);
 
@@ -29,7 +31,7 @@ impl Spoken {
         self.0.load(Ordering::Acquire)
     }
 
-    /// Somebody knows that all members speak this.
+    /// Records that all members are known to support this version.
     pub(crate) fn raise(&self, level: u32) {
         self.0.fetch_max(level, Ordering::AcqRel);
     }

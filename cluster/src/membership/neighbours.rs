@@ -1,14 +1,13 @@
-//! The health of the members, as they report it, and whether this node can reach them.
+//! Peer health: the state that the members report in heartbeats, and whether this node can reach them.
 //!
-//! Every member greets every other one every few seconds and exchanges reports on its health. Gossip cannot
-//! replace this: it also learns about a node through others, so it does not notice when two nodes cannot reach
-//! each other.
+//! Every member exchanges a heartbeat with every other one every few seconds. Gossip cannot replace this: it
+//! also learns about a node through others, so it does not notice when two nodes cannot reach each other.
 //!
-//! From greetings a node learns
-//! * which members do not answer: they are asked last (`NodePeers::is_alive`);
-//! * what time the others have (`clock.rs`);
-//! * whether it missed writes, so that it compares its shards soon (`repair.rs`);
-//! * which level of metadata they speak.
+//! From heartbeats a node learns:
+//! - which members do not respond, so that they are called last (`NodePeers::is_alive`);
+//! - the time on the other members' clocks (`clock.rs`);
+//! - whether it missed writes, so that it repairs its shards soon (`repair.rs`);
+//! - which metadata version the members support.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,13 +27,13 @@ use crate::membership::levels::{LEVEL, Spoken};
 use crate::membership::packets::Packets;
 use crate::membership::pressure::Pressure;
 
-/// A frontend that has not greeted for this long is gone.
+/// A frontend without a heartbeat for this long is considered gone.
 const FRONTEND_GONE: Duration = Duration::from_secs(15);
 
-/// A setting as its flag and its text.
+/// A setting as its flag name and its formatted value.
 pub type SettingText = (String, String);
 
-/// What is known of another member.
+/// The last reported state of another node.
 #[derive(Clone, Debug, Default)]
 struct Neighbour {
     started: u64,
@@ -43,13 +42,13 @@ struct Neighbour {
     silence: Option<Silence>,
     /// Batches that this node missed, as reported by the member since its start.
     missed: u64,
-    /// The highest level of metadata that it can speak.
+    /// The highest metadata version that it supports.
     speaks: u32,
-    /// Of its program.
+    /// Its release of Saturn.
     version: String,
-    /// When it said last that it stores nothing.
+    /// When it last reported that it is a frontend.
     frontend: Option<Instant>,
-    /// When it greeted this node last, or answered.
+    /// When it last sent or answered a heartbeat.
     heard: Option<Instant>,
     /// Its samples before this time are still to be restored from the archive.
     restoring_before_ms: Option<i64>,
@@ -61,21 +60,22 @@ impl Neighbour {
     }
 }
 
-/// A member that gossip calls alive and that does not answer.
+/// The failed heartbeats of a member that gossip reports alive.
 #[derive(Clone, Debug)]
 struct Silence {
     since_ms: i64,
     why: String,
-    /// Unanswered greetings in a row. A single one may be the node's end, which gossip reports a moment later.
+    /// Number of consecutive failures. A single one may mean that the node has stopped, which gossip reports
+    /// shortly after.
     greetings: u32,
 }
 
-/// See the module's description.
+/// The health of all peers, and the state that this node reports in its own heartbeats.
 pub(crate) struct Neighbours {
     me: NodeId,
     role: Role,
     started: u64,
-    /// Members of versions before level 2 refuse a node whose settings differ from theirs.
+    /// Members from before metadata version 2 reject a node whose settings differ from theirs.
     settings: Vec<SettingText>,
     clock: Arc<Clock>,
     engine: Engine,
@@ -134,7 +134,7 @@ impl Neighbours {
         &self.pressure
     }
 
-    /// Why this node's storage refuses writes, if it does.
+    /// Returns why this node's storage rejects writes, if it does.
     pub(crate) fn storage_problem(&self) -> Option<String> {
         let refusal = self.engine.refusal()?;
         let cause = std::error::Error::source(&refusal).map(|cause| format!(": {cause}"));
@@ -146,7 +146,8 @@ impl Neighbours {
         self.engine.has_stopped()
     }
 
-    /// The members that are alive according to gossip but do not answer, each with the reason and since when.
+    /// Returns the members that gossip reports alive but that do not respond, each with the start time and
+    /// the reason.
     pub(crate) fn unreachable(&self) -> BTreeMap<String, String> {
         let known = self.known.read();
         let silent = |(id, neighbour): (&NodeId, &Neighbour)| {
@@ -156,17 +157,17 @@ impl Neighbours {
         known.iter().filter_map(silent).collect()
     }
 
-    /// Whether the member answered the last greeting, or was not greeted yet.
+    /// Returns whether the member answered the last heartbeat, or was not sent one yet.
     pub(crate) fn answers(&self, node: &NodeId) -> bool {
         self.known.read().get(node).is_none_or(|neighbour| neighbour.silence.is_none())
     }
 
-    /// The level of metadata that all members speak.
+    /// Returns the metadata version that all members support.
     pub(crate) fn spoken(&self) -> &Spoken {
         &self.spoken
     }
 
-    /// Whether all of these members, and the frontends, could speak the level that this node can.
+    /// Returns whether all of these members, and the frontends, support this release's metadata version.
     pub(crate) fn all_speak(&self, members: &[PlacementMember]) -> bool {
         let known = self.known.read();
         let speaks = |id| known.get(id).is_some_and(|other| other.silence.is_none() && other.speaks >= LEVEL);
@@ -206,8 +207,8 @@ impl Neighbours {
         known.iter().filter(|(_, other)| other.is_frontend()).map(|(id, _)| id.clone()).collect()
     }
 
-    /// Whether this node has not heard from a majority of the voters for so long. It may not know then what they have
-    /// decided.
+    /// Returns whether this node has had no contact with a majority of the voters for `timeout`. It may then
+    /// lack their latest decisions.
     pub(crate) fn is_cut_off(&self, voters: &[NodeId], for_long: Duration) -> bool {
         let known = self.known.read();
         let is_heard = |id: &NodeId| {
@@ -217,7 +218,7 @@ impl Neighbours {
         2 * voters.iter().filter(|id| is_heard(id)).count() <= voters.len()
     }
 
-    /// The version of a member's program, as far as it is known.
+    /// Returns a member's release of Saturn, if it is known.
     pub(crate) fn version(&self, node: &NodeId) -> Option<String> {
         if *node == self.me {
             return Some(env!("CARGO_PKG_VERSION").into());
@@ -244,7 +245,7 @@ impl Neighbours {
         problems
     }
 
-    /// What this node says of itself.
+    /// Builds this node's heartbeat message.
     pub(crate) fn greeting(&self, cluster: ClusterId, missed: u64) -> peer::Greeting {
         let setting = |(flag, text): &SettingText| peer::Setting { flag: flag.clone(), text: text.clone() };
         peer::Greeting {
@@ -264,7 +265,7 @@ impl Neighbours {
         }
     }
 
-    /// Hears a greeting, and returns the answer.
+    /// Records a peer's heartbeat, and returns this node's own.
     pub(crate) fn answer(&self, greeting: peer::Greeting, cluster: ClusterId) -> peer::Greeting {
         if let Ok(node) = NodeId::new(&greeting.node) {
             self.hear(&node, greeting, None);
@@ -303,24 +304,24 @@ impl Neighbours {
         }
     }
 
-    /// Forgets all others but frontends.
+    /// Forgets all peers except `members` and frontends.
     pub(crate) fn keep_only(&self, members: &[NodeId]) {
         self.known.write().retain(|id, other| members.contains(id) || other.is_frontend());
     }
 
-    /// Gossip has already reported it: a node that is down does not count as unreachable.
+    /// Records that gossip reports a node down. Such a node does not count as unreachable.
     pub(crate) fn note_down(&self, node: &NodeId) {
         if let Some(neighbour) = self.known.write().get_mut(node) {
             (neighbour.silence, neighbour.clock) = (None, None);
         }
     }
 
-    /// This node may have missed writes until now.
+    /// Records that this node may have missed writes until now.
     pub(crate) fn note_missed(&self) {
         self.behind.missed(self.clock.now_ms());
     }
 
-    /// After all of `count` members were greeted.
+    /// Updates the metric and compares clocks, after a heartbeat round to all `count` members.
     pub(crate) fn sum_up(&self, count: usize) {
         let known = self.known.read();
         let clocks: Vec<OtherClock> = known.values().filter_map(|neighbour| neighbour.clock).collect();

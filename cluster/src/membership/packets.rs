@@ -1,4 +1,5 @@
-//! Measures packet loss: TCP sends lost packets again, which delays everything that waits for them.
+//! Measures packet loss as the share of TCP segments that are retransmitted. Retransmissions delay every call
+//! that waits for them.
 //!
 //! The system's counters cover all connections of the host, or of the container.
 
@@ -9,11 +10,11 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Number of samples of the counters that are kept: one comes with every greeting, so they cover 15 seconds.
+/// Number of counter samples that are kept. One is taken with every heartbeat, so they cover 15 seconds.
 const COUNTS: usize = 6;
-/// A smaller share is common.
+/// The retransmission ratio from which packet loss is reported. Smaller ratios are common.
 const LARGE: f64 = 0.01;
-/// Of fewer segments nobody can tell a share.
+/// Minimum number of segments for a meaningful ratio.
 const ENOUGH: u64 = 200;
 
 /// TCP segments since the host started.
@@ -24,7 +25,8 @@ struct Segments {
 }
 
 impl Segments {
-    /// The crate `procfs` refuses the whole file of a kernel without UDP-Lite.
+    /// Parses `/proc/net/snmp` directly, because the `procfs` crate rejects the whole file on kernels without
+    /// UDP-Lite.
     fn read() -> Option<Self> {
         let text = std::fs::read_to_string("/proc/net/snmp").ok()?;
         let mut rows = text.lines().filter(|line| line.starts_with("Tcp:"));
@@ -34,10 +36,10 @@ impl Segments {
     }
 }
 
-/// See the module's description.
+/// The recent TCP retransmission ratio of this host.
 #[derive(Debug, Default)]
 pub(crate) struct Packets {
-    /// The latest last.
+    /// Recent samples, oldest first.
     counts: Mutex<VecDeque<Segments>>,
     share: Gauge<f64, AtomicU64>,
 }
@@ -50,7 +52,7 @@ impl Packets {
         packets
     }
 
-    /// Reads the system's counts.
+    /// Samples the system's counters.
     pub(crate) fn count(&self) {
         if let Some(segments) = Segments::read() {
             self.add(segments);
@@ -69,7 +71,7 @@ impl Packets {
         self.share.set(if sent < ENOUGH { 0.0 } else { sent_again as f64 / sent as f64 });
     }
 
-    /// The recent share of segments that were sent again, if it is large.
+    /// Returns the recent retransmission ratio, if it reaches the threshold.
     pub(crate) fn lost(&self) -> Option<f64> {
         Some(self.share.get()).filter(|share| *share >= LARGE)
     }

@@ -1,9 +1,10 @@
-//! Back pressure between nodes: slows down writes of others if they keep a node from serving its own clients.
+//! Backpressure between nodes: slows down the writes of other nodes if they keep this one from serving its
+//! own clients.
 //!
-//! A write is answered once a quorum has stored it, so two fast nodes could accept more than the third one can
-//! follow. All these writes go to the third one as well, and leave it no time for its own clients. So a node
-//! whose clients wait reports that in each of its answers to the others, and these wait for it before they answer
-//! their own clients.
+//! A write is acknowledged once a quorum has stored it, so two fast nodes could accept more than the third
+//! one can follow. All these writes go to the third one as well, and leave it no time for its own clients. So
+//! a node whose clients wait reports that in each of its responses to the others, and these wait for it
+//! before they respond to their own clients.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,22 +13,22 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use saturn_ring::NodeId;
 
-/// A client that waits for so long is held up.
+/// A node is overloaded when a client's write has been in progress for this long.
 const HELD_UP_AFTER: Duration = Duration::from_millis(200);
-/// What a node said of itself counts for so long.
+/// How long a peer's report of overload stays valid.
 const HEARD_FOR: Duration = Duration::from_secs(10);
 
-/// The number of this node's clients that wait, and the reports of the others.
+/// This node's client writes in progress, and the peers' reports of overload.
 #[derive(Debug, Default)]
 pub(crate) struct Pressure {
     next: AtomicU64,
-    /// When writes under way began, in that order.
+    /// The start times of the writes in progress, oldest first.
     writes: Mutex<BTreeMap<u64, Instant>>,
     /// When each node last reported that its clients wait.
     others: Mutex<HashMap<NodeId, Instant>>,
 }
 
-/// A client's write, until this is dropped.
+/// Marks a client's write as in progress until it is dropped.
 #[derive(Debug)]
 pub struct ClientWrite<'a> {
     pressure: &'a Pressure,
@@ -41,7 +42,7 @@ impl Drop for ClientWrite<'_> {
 }
 
 impl Pressure {
-    /// A client's write begins.
+    /// Registers the start of a client's write.
     pub(crate) fn begin(&self) -> ClientWrite<'_> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         self.writes.lock().insert(number, Instant::now());
@@ -53,14 +54,14 @@ impl Pressure {
         self.writes.lock().first_key_value().is_some_and(|(_, began)| began.elapsed() >= HELD_UP_AFTER)
     }
 
-    /// Another node said whether its clients do.
+    /// Records a peer's report of whether it is overloaded.
     pub(crate) fn hear(&self, node: &NodeId, is_held_up: bool) {
         if is_held_up {
             self.others.lock().insert(node.clone(), Instant::now());
         }
     }
 
-    /// Whether it said so lately.
+    /// Returns whether a peer has recently reported overload.
     pub(crate) fn is_other_held_up(&self, node: &NodeId) -> bool {
         self.others.lock().get(node).is_some_and(|heard| heard.elapsed() < HEARD_FOR)
     }

@@ -1,5 +1,5 @@
-//! The file with the cluster's secret: its valid forms, and types that keep it out of logs. During a rotation
-//! there are two secrets.
+//! Reads and validates the cluster's secret file, with types that keep the secrets out of logs. During a
+//! rotation there are two secrets.
 
 use std::fmt;
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -46,9 +46,9 @@ impl fmt::Debug for Secrets {
 /// A file with secrets, and its content when it was last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecretFile {
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
-    /// What it held.
+    /// The secrets that it held.
     pub secrets: Secrets,
 }
 
@@ -59,14 +59,14 @@ impl SecretFile {
         Ok(Self { path, secrets })
     }
 
-    /// Reads the file. If there is none, this writes one with a new secret, and creates its folder.
+    /// Reads the file. If there is none, this writes one with a new secret, and creates its directory.
     pub fn read_or_create(path: PathBuf) -> Result<Self, SecretProblem> {
         if let Some(folder) = path.parent() {
             DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
         }
         match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
             Ok(mut file) => {
-                // Each is 122 random bits.
+                // Each UUID has 122 random bits.
                 writeln!(file, "{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple())?;
                 file.sync_all()?;
             }
@@ -77,33 +77,33 @@ impl SecretFile {
     }
 }
 
-/// Why a file holds no secret.
+/// Error for an unusable secret file.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretProblem {
-    /// The system refuses it.
+    /// The file cannot be read.
     #[error("cannot be read: {0}")]
     Unreadable(#[from] io::Error),
-    /// It is a folder, say.
+    /// The path is not a regular file.
     #[error("is not a regular file")]
     NotAFile,
-    /// Others than its owner may read or change it.
+    /// Users other than the owner may read or change the file.
     #[error("is accessible to other users (mode {mode:04o}): run chmod 600 on it")]
     OpenToOthers {
-        /// Its permissions.
+        /// The file's permissions.
         mode: u32,
     },
-    /// There are none, or too many.
+    /// The file has no secret, or too many.
     #[error("has {count} secrets: expected one line, or two during a rotation")]
     Count {
-        /// How many there are.
+        /// Number of secrets.
         count: usize,
     },
-    /// One is too short, or too long.
+    /// A secret is too short or too long.
     #[error("has {length} bytes in line {line}: expected {} to {}", SECRET_BYTES.start(), SECRET_BYTES.end())]
     Length {
-        /// In which line.
+        /// The secret's line number.
         line: usize,
-        /// How many bytes it has.
+        /// Its length in bytes.
         length: usize,
     },
 }

@@ -1,4 +1,4 @@
-//! Sends commands and questions from any node to the leader of any Raft group.
+//! The leader client, which sends commands and requests from any node to the leader of any Raft group.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use crate::clock;
 use crate::metadata::raft::{GroupId, Groups, MetaCommand, ProposeError, Voter};
 use crate::steps;
 
-/// How long a proposal looks for a leader.
+/// How long a request searches for the leader.
 const LOOK_FOR_LEADER: Duration = Duration::from_secs(15);
-/// Pause after everybody was asked in vain.
+/// Pause after all candidates have failed.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
-/// What a node needs to get a command committed. Clones share everything.
+/// Finds the leader of a Raft group and has commands committed there. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Authority {
     pub(crate) me: NodeId,
-    /// This node in the groups.
+    /// This node's id in the Raft groups.
     pub(crate) voter: Voter,
     pub(crate) groups: Arc<Groups>,
     pub(crate) placement: Arc<PlacementHandle>,
@@ -37,12 +37,13 @@ impl Authority {
         Ok(tokio::task::spawn_blocking(move || handle.adopt_placement(&theirs)).await??)
     }
 
-    /// Has a change of the member list decided.
+    /// Commits a change of the member list.
     pub(crate) async fn change_members(&self, change: MemberChange) -> Result<(), ProposeError> {
         self.change_members_at(clock::unix_ms(), change).await
     }
 
-    /// The same, with the time from which things are reckoned that follow from it.
+    /// Commits a change of the member list with an explicit timestamp, from which its time-based effects are
+    /// computed.
     pub(crate) async fn change_members_at(
         &self,
         at_ms: i64,
@@ -105,8 +106,8 @@ impl Authority {
         })
     }
 
-    /// Lets the group's leader propose the command. If the outcome is unknown, the command is proposed again; so the
-    /// second time it must be refused or change nothing.
+    /// Has the group's leader propose the command. If the outcome is unknown, the command is proposed again,
+    /// so a repetition must be rejected or change nothing.
     async fn propose(
         &self,
         group: GroupId,
@@ -125,7 +126,8 @@ impl Authority {
         .await
     }
 
-    /// Asks one node after the other until the group's leader answers. Whoever gives no answer may be asked again.
+    /// Calls one node after the other until the group's leader responds. A node that does not respond may be
+    /// called again.
     pub(crate) async fn at_leader<T, F>(
         &self,
         group: GroupId,
@@ -156,7 +158,7 @@ impl Authority {
         Err(last)
     }
 
-    /// Whom to ask, the likeliest first.
+    /// Returns the nodes to try, the likeliest leader first.
     fn candidates(&self, group: GroupId) -> VecDeque<NodeId> {
         let placement = self.placement.load();
         let likely: Vec<NodeId> = match group.shard() {

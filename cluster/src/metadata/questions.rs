@@ -1,4 +1,5 @@
-//! Questions about the rows of shards' Raft groups, which a part of the node answers that this crate does not know.
+//! Passes opaque requests between nodes to the services outside this crate that handle them, such as
+//! alerting.
 
 use bytes::Bytes;
 use saturn_model::ShardId;
@@ -7,18 +8,18 @@ use tokio::sync::{mpsc, oneshot};
 use crate::metadata::authority::Authority;
 use crate::metadata::raft::{GroupId, ProposeError};
 
-/// Something that a node, maybe this one, wants to know.
+/// A request from a node, possibly this one, to a service on this node.
 #[derive(Debug)]
 pub struct Question {
-    /// The shard whose leader was asked; `None`: any node can answer.
+    /// The shard whose leader must handle the request. With `None`, any node can.
     pub shard: Option<ShardId>,
-    /// What it is.
+    /// The encoded request.
     pub body: Bytes,
-    /// Takes the answer, or why there is none yet.
+    /// Receives the response, or the reason why the service is unavailable.
     pub answer: oneshot::Sender<Result<Bytes, String>>,
 }
 
-/// Has this node answer, if it is the one that can.
+/// Passes a request to this node's services. Fails if it is for a shard that this node does not lead.
 pub(crate) async fn answer(
     authority: &Authority,
     questions: &mpsc::Sender<Question>,

@@ -2,12 +2,12 @@
 //!
 //! Only this module uses openraft. All groups share one database for their logs, and its writer combines
 //! concurrent appends into one fsync (`log.rs`). Committed commands are applied to [`ClusterMeta`] or
-//! [`ShardMeta`] (`state.rs`). Messages use one connection per peer (`network.rs`). `codec.rs` defines the bytes
-//! of all of that.
+//! [`ShardMeta`] (`state_machine.rs`). Messages use one connection per peer (`network.rs`). `codec.rs`
+//! defines their encoding.
 //!
-//! **No timers.** An idle group sends nothing: openraft's ticks are off, and there are no heartbeats.
-//! [`shepherd`](crate::metadata::shepherd) watches the leaders, and learns from gossip which nodes are alive. So
-//! a thousand idle groups cost only memory, and one failure detector serves all of them.
+//! **No timers.** An idle group sends nothing: openraft's ticks are off, and there are no heartbeats. The
+//! [`reconciler`](crate::metadata::reconciler) watches the leaders, and learns from gossip which nodes are
+//! alive. So a thousand idle groups cost only memory, and one failure detector serves all of them.
 //!
 //! A voter is a node id with the generation of its data directory: a node that lost its disk is another voter.
 
@@ -45,7 +45,7 @@ pub(crate) use types::{GroupId, MetaCommand, ProposeError, RowsCommand, Voter};
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Log entries after which a group's state is kept as a snapshot, and the log purged.
 const SNAPSHOT_EVERY: u64 = 200;
-/// Groups that are brought up at the same time.
+/// Maximum number of groups that are created concurrently.
 const STARTING_MAX: usize = 64;
 
 #[derive(Clone)]
@@ -54,22 +54,22 @@ struct Group {
     saved: Arc<RwLock<Saved>>,
 }
 
-/// How a group stands, as this node sees it.
+/// The status of a group, as this node sees it.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupStatus {
     /// Whether its task has failed, because of a defect or a disk error.
     pub(crate) has_failed: bool,
     /// Whether it has members at all.
     pub(crate) is_founded: bool,
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub(crate) leader: Option<Voter>,
-    /// Whether this node does.
+    /// Whether this node is the leader.
     pub(crate) leads: bool,
     /// The voters. During a change these are more than the final ones.
     pub(crate) voters: BTreeSet<Voter>,
-    /// Who follows without a vote.
+    /// The non-voting members.
     pub(crate) learners: BTreeSet<Voter>,
-    /// Whether the voters are about to change.
+    /// Whether the group is in a joint configuration, during a change of voters.
     pub(crate) is_joint: bool,
     /// If this node leads: the voters that have not confirmed all of its log.
     pub(crate) lagging: BTreeSet<Voter>,
@@ -88,12 +88,12 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Brings up the groups that the log knows.
+    /// Opens all groups that the log contains.
     pub(crate) async fn open(me: Voter, log: GroupLog, control: Control) -> anyhow::Result<Arc<Self>> {
         let config = openraft::Config {
             cluster_name: "saturn".into(),
-            // With ticks off, these are only the timeouts of calls, and how long a vote is refused after a
-            // message from a leader.
+            // With ticks off, these values only set the timeouts of calls, and how long a vote is denied
+            // after a message from a leader.
             heartbeat_interval: 1000,
             election_timeout_min: 1500,
             election_timeout_max: 2000,
@@ -128,12 +128,12 @@ impl Groups {
         self.log.has_failed()
     }
 
-    /// Notifies of the groups that have changed.
+    /// Returns the queue of groups whose state has changed.
     pub(crate) fn changes(&self) -> &Changes {
         &self.changes
     }
 
-    /// The way to other nodes.
+    /// Returns the client for metadata calls to other nodes.
     pub(crate) fn control(&self) -> &Control {
         &self.control
     }
@@ -252,7 +252,7 @@ impl Groups {
         applied.collect()
     }
 
-    /// The rows of a shard's group as this node has applied them.
+    /// Returns the shard store entries with this key prefix, as this node has applied them.
     pub(crate) fn rows(&self, shard: ShardId, prefix: &[u8]) -> Result<Vec<KeyValue>, StorageError> {
         self.log.rows(GroupId::from(shard).0, prefix)
     }
@@ -283,7 +283,7 @@ impl Groups {
         let voters: BTreeMap<Voter, EmptyNode> =
             voters.into_iter().map(|voter| (voter, EmptyNode::new())).collect();
         match group.raft.initialize(voters).await {
-            // Somebody else was faster.
+            // Another voter has initialised the group first.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => {
                 Err(anyhow::Error::new(error).context(format!("cannot create the Raft group of {id}")))
@@ -291,7 +291,7 @@ impl Groups {
         }
     }
 
-    /// Asks the other voters to let this node lead.
+    /// Starts an election with this node as the candidate.
     pub(crate) async fn elect(&self, id: GroupId) {
         if let Some(group) = self.group(id)
             && let Err(error) = group.raft.trigger().elect().await
@@ -355,7 +355,7 @@ impl Groups {
         command: MetaCommand,
     ) -> Result<Option<ShardRecord>, ProposeError> {
         let group = self.group(id).ok_or(ProposeError::NotLeader(None))?;
-        // A member list that began with a newcomer would miss its founders.
+        // If the first command registered a new node, the member list would lack the initial members.
         let is_founding = |change: &MemberChange| matches!(change, MemberChange::Found { .. });
         if let MetaCommand::Cluster(ClusterCommand { change, .. }) = &command
             && !is_founding(change)
@@ -397,7 +397,7 @@ impl Groups {
         }
     }
 
-    /// What a voter is called, if gossip knows it.
+    /// Returns a voter's node id, if gossip knows it.
     pub(crate) fn name_of(&self, voter: Option<Voter>) -> Option<NodeId> {
         self.control.find(voter?).map(|state| state.member.id)
     }

@@ -1,10 +1,11 @@
-//! Keeps the leaders and voters of this node's Raft groups correct, and applies their decisions to this node.
+//! The Raft reconciler, which keeps the leaders and voters of this node's groups correct, and applies their
+//! decisions to this node.
 //!
-//! Raft's own timers are off, and so are its repetitions: the shepherd makes a leader send again while a live
-//! member misses a part of its log. `ring/src/shepherd.rs` decides when to ask for votes.
+//! Raft's own timers are off, and so are its retries: the reconciler makes a leader resend while a live
+//! member lacks a part of its log. `ring/src/reconciler.rs` decides when to start an election.
 //!
-//! A shard's voters follow its record ([`ShardRecord::voters`]), and the other nodes that it names are learners.
-//! The voters of the member list follow the member list.
+//! A shard's voters follow its record ([`ShardRecord::voters`]), and the other nodes that it names are
+//! learners. The voters of the member list follow the member list.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ use crate::peers::wire;
 use crate::shards::deletions;
 use crate::tasks;
 
-/// Time between two looks at all groups.
+/// Interval between reconciliation passes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Time between two comparisons of the placement with some other node.
 const COMPARE_EVERY: Duration = Duration::from_secs(3);
@@ -39,19 +40,19 @@ const COMPARE_EVERY: Duration = Duration::from_secs(3);
 const ADOPT_AGAIN: Duration = Duration::from_secs(2);
 /// Pause between two attempts to remove finished deletions from the records.
 const SETTLE_AGAIN: Duration = Duration::from_secs(1);
-/// How long another node may take to hand over its placement.
+/// How long another node may take to send its placement.
 const PULL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// See the module's description.
+/// The background task that reconciles all Raft groups of this node.
 pub(crate) struct Shepherd {
     authority: Authority,
     started: Instant,
     rules: saturn_ring::Shepherd,
     /// Groups that are being created, or whose voters are being changed.
     busy: Arc<Mutex<HashSet<GroupId>>>,
-    /// Has deletions forgotten, while there are some.
+    /// The running task that drops applied deletions from the records, if any.
     settling: Option<JoinHandle<()>>,
-    /// Whether this node may found groups.
+    /// Whether this node may create groups.
     founding: Founding,
 }
 
@@ -67,7 +68,7 @@ impl Shepherd {
         }
     }
 
-    /// Watches over the groups for ever.
+    /// Reconciles the groups forever.
     pub(crate) async fn run(mut self) {
         let mut view = self.authority.groups.control().view();
         let mut ticks = tokio::time::interval(LOOK_EVERY);
@@ -209,8 +210,8 @@ impl Shepherd {
             .is_some_and(|(record, name)| record.is_writer(&self.authority.me) && !record.is_writer(name))
     }
 
-    /// Asks the voters whether this node still leads them. A voter that stood for election in vain ignores
-    /// leaders of older terms; its answer makes this node step down, so that a new election can follow.
+    /// Checks with the voters that this node is still their leader. A voter that lost an election ignores
+    /// leaders of older terms. Its response makes this node step down, so that a new election can follow.
     fn check_leadership(&self, id: GroupId) {
         if !self.busy.lock().insert(id) {
             return;
@@ -291,10 +292,10 @@ fn draw() -> u16 {
     getrandom::u32().map_or(0, |number| (number >> 16) as u16)
 }
 
-/// What the leader of a group has to do.
+/// A pending task of a group's leader.
 enum Work {
     Found(MetaCommand),
-    /// The voters and the learners.
+    /// Set the voters and the learners.
     Voters(BTreeSet<Voter>, BTreeSet<Voter>),
 }
 
@@ -337,8 +338,8 @@ fn voters_of(nodes: &[NodeId], members: &[PlacementMember]) -> Option<BTreeSet<V
     nodes.iter().map(voter).collect()
 }
 
-/// Applies to this node what its groups decide and what other nodes know. Returns when the node is no member any
-/// more.
+/// Keeps this node's placement in sync with its Raft groups and with other nodes. Returns when the node is no
+/// longer a member.
 pub(crate) async fn follow(
     authority: Authority,
     gossip: mpsc::Sender<gossip::GossipRequest>,
@@ -386,7 +387,7 @@ pub(crate) async fn follow(
         };
         if adoption == Adoption::Adopted {
             let placement = authority.placement.load();
-            // Whoever is about to join is in no list yet.
+            // A node that is about to join is not in the member list yet.
             if was_member {
                 check_membership(&placement, &authority.me, authority.voter)?;
             }
@@ -408,7 +409,7 @@ fn check_membership(placement: &Placement, me: &NodeId, voter: Voter) -> anyhow:
     }
 }
 
-/// Asks one of the other nodes for what this one does not know.
+/// Pulls a newer placement from one of the other nodes, chosen round-robin.
 async fn compare_with_someone(authority: &Authority, turn: usize) -> Adoption {
     let placement = authority.placement.load();
     let control = authority.groups.control();

@@ -1,8 +1,9 @@
-//! Tenant settings and API keys: brings changes of them into force on all nodes.
+//! Distributes changes of tenant settings and API keys, and applies them on every node.
 //!
-//! Group 0 commits them (`ring/src/records/tenants.rs`) together with the member list. Its leader sends them to all nodes
-//! at once, instead of waiting until these compare placements. It puts a new number of shards to use only when
-//! enough nodes know it, so that no query can miss a shard. Every node applies to its storage what concerns that.
+//! Group 0 commits the changes (`ring/src/records/tenants.rs`) together with the member list. Its leader
+//! pushes them to all nodes at once, instead of waiting until these compare placements. It switches writes to
+//! a new shuffle shard size only when enough nodes know it, so that no query can miss a shard. Every node
+//! passes the storage-related settings to its storage engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,20 +22,20 @@ use crate::membership::neighbours::Neighbours;
 use crate::metadata::authority::Authority;
 use crate::metadata::raft::GroupId;
 
-/// Pause between two looks.
+/// Interval between checks for changed settings.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// The same before the first decision, for which a new cluster waits.
+/// The shorter interval before the settings are initialised, because a new cluster waits for that.
 pub(crate) const LOOK_SOON: Duration = Duration::from_millis(50);
-/// How long a new cluster waits at most.
+/// Maximum time that a new cluster waits for the settings to be initialised.
 const DECIDED_WITHIN: Duration = Duration::from_secs(5);
-/// Pause after something was not decided.
+/// Pause after a change could not be committed.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
 /// How long to wait for live nodes that cannot be reached.
 const TELL_WITHIN: Duration = Duration::from_secs(10);
-/// Time between two looks whether queries can ask fewer shards.
+/// Interval between checks whether queries can read fewer shards.
 const NARROW_EVERY: Duration = Duration::from_secs(60);
 
-/// A flag that was given for tenants, and what it says.
+/// A tenant setting that was given as a command-line flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TenantFlag {
     /// The flag without its dashes.
@@ -43,7 +44,7 @@ pub struct TenantFlag {
     pub tenant: Option<TenantId>,
     /// Name of the setting; `None`: the flag names the tenant of requests that do not name one.
     pub setting: Option<&'static str>,
-    /// Its value.
+    /// The flag's value.
     pub value: u64,
 }
 
@@ -71,8 +72,8 @@ pub(crate) fn name_ignored(flags: &[TenantFlag], tenants: &Tenants) {
     }
 }
 
-/// Waits until the cluster has decided about tenants, with a time limit, because older members cannot decide
-/// that.
+/// Waits until the cluster has initialised its tenant settings. The wait is limited, because members of older
+/// releases cannot initialise them.
 pub(crate) async fn decided(placement: &PlacementHandle) {
     let began = Instant::now();
     while !placement.load().tenants.is_decided() && began.elapsed() < DECIDED_WITHIN {
@@ -80,7 +81,8 @@ pub(crate) async fn decided(placement: &PlacementHandle) {
     }
 }
 
-/// How many of so many series a shard takes. Chance gives some shards a few more than others.
+/// Returns one shard's share of a series limit, with a margin because hashing gives some shards more series
+/// than others.
 fn part_of_shard(series: u64, shards: u64) -> u64 {
     if shards <= 1 || series == UNLIMITED {
         return series;
@@ -89,7 +91,7 @@ fn part_of_shard(series: u64, shards: u64) -> u64 {
     part + 2 * part.isqrt()
 }
 
-/// Passes what concerns the storage to it: retention, durability, and limits of series.
+/// Passes retention, durability and series limits to the storage engine.
 fn apply(
     engine: &Engine,
     tenants: &Tenants,
@@ -129,7 +131,7 @@ fn apply(
     );
 }
 
-/// How long which series are kept.
+/// Builds the retention of all tenants and of their per-series overrides.
 fn retention_of(tenants: &Tenants, read_selector: fn(&str) -> Result<Vec<Matcher>, String>) -> Retention {
     let kept = |ms: u64| (ms != FOR_EVER).then(|| Duration::from_millis(ms));
     let ladder = |[samples, half_hours, quarter_days, five_minutes]: [u64; 4]| Ladder {
@@ -141,7 +143,7 @@ fn retention_of(tenants: &Tenants, read_selector: fn(&str) -> Result<Vec<Matcher
     let default = ladder(tenants.kept(None));
     let own = tenants.records.keys().map(|tenant| (tenant.clone(), ladder(tenants.kept(Some(tenant)))));
     let series = tenants.kept_of_series().into_iter().filter_map(|(tenant, selector, kept)| {
-        // Whoever set it has checked it.
+        // The selector was validated when it was set.
         let matchers = read_selector(selector).ok()?;
         Some(SeriesRetention { tenant: tenant.clone(), matchers, ladder: ladder(kept) })
     });
@@ -152,7 +154,7 @@ fn retention_of(tenants: &Tenants, read_selector: fn(&str) -> Result<Vec<Matcher
     }
 }
 
-/// The other live nodes: members and frontends.
+/// Returns the other live nodes: members and frontends.
 pub(crate) fn present(authority: &Authority, neighbours: &Neighbours, placement: &Placement) -> Vec<NodeId> {
     let view = authority.groups.control().view();
     let view = view.borrow();
@@ -174,7 +176,7 @@ pub(crate) async fn tell(authority: &Authority, placement: &Placement, nodes: Ve
         .collect()
 }
 
-/// What was sent to the others, when, and which nodes have it.
+/// The progress of pushing one version of the settings and keys to the other nodes.
 struct Told {
     tenants: Arc<Tenants>,
     keys: Arc<Keys>,
@@ -183,7 +185,7 @@ struct Told {
 }
 
 impl Told {
-    /// Nobody but this node has these yet.
+    /// Starts with only this node having these settings.
     fn nobody(tenants: &Arc<Tenants>, keys: &Arc<Keys>, me: &NodeId) -> Self {
         let (tenants, keys) = (Arc::clone(tenants), Arc::clone(keys));
         Self { tenants, keys, since: Instant::now(), nodes: BTreeSet::from([me.clone()]) }
@@ -194,16 +196,17 @@ impl Told {
     }
 }
 
-/// See the module's description.
+/// The background task that applies tenant settings locally and, on the leader of the member list,
+/// distributes them.
 pub(crate) struct Keeper {
     authority: Authority,
     neighbours: Arc<Neighbours>,
     clock: Arc<Clock>,
     engine: Engine,
-    /// What the flags of this node say.
+    /// The settings from this node's flags.
     own: Arc<Tenants>,
     selector: fn(&str) -> Result<Vec<Matcher>, String>,
-    /// What the storage was told.
+    /// The settings that were last passed to the storage engine.
     applied: Option<Arc<Tenants>>,
     told: Told,
     narrowed: Instant,
@@ -222,7 +225,7 @@ impl Keeper {
         Self { authority, neighbours, clock, engine, own, selector, applied: None, told, narrowed: now }
     }
 
-    /// Looks after them for ever.
+    /// Runs forever.
     pub(crate) async fn run(mut self) {
         loop {
             let placement = self.authority.placement.load();
@@ -241,11 +244,12 @@ impl Keeper {
         }
     }
 
-    /// What the leader of the member list does.
+    /// Runs the duties of the member list's leader.
     async fn lead(&mut self, placement: &Placement) -> Result<(), String> {
         let tenants = &placement.tenants;
         if self.neighbours.spoken().level() < LEVEL {
-            // Until all members support this version's level, this node writes what the oldest of them can read.
+            // Until all members support this release's metadata version, this node writes the version that
+            // the oldest of them can read.
             if !self.neighbours.all_speak(&placement.members) {
                 return Ok(());
             }
@@ -283,15 +287,15 @@ impl Keeper {
         self.told.nodes.extend(told);
     }
 
-    /// The nodes that are there and were not told.
+    /// Returns the live nodes that have not received the settings yet.
     fn missing(&self, placement: &Placement) -> Vec<NodeId> {
         let mut missing = present(&self.authority, &self.neighbours, placement);
         missing.retain(|node| !self.told.nodes.contains(node));
         missing
     }
 
-    /// Whether enough nodes have the new settings: then every quorum of a shard has one of them, and it refuses
-    /// queries from nodes that do not.
+    /// Returns whether enough nodes have the new settings. Every quorum of a shard then includes one of them,
+    /// which rejects queries from nodes that do not.
     fn is_known(&self, placement: &Placement) -> bool {
         let Told { since, nodes: knowing, .. } = &self.told;
         let is_fenced = placement.shards.iter().all(|record| {

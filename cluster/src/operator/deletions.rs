@@ -1,4 +1,4 @@
-//! Deletions of series, in the whole cluster.
+//! The operator command that deletes series in the whole cluster.
 
 use prost::Message as _;
 use saturn_model::Selection;

@@ -1,4 +1,4 @@
-//! How this node and its cluster are.
+//! Health and readiness reports of this node.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,18 @@ use crate::peers::tls::NodeTls;
 /// The health of a node, as far as it concerns the cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Health {
-    /// Why its storage takes no writes, if so.
+    /// Why the node's storage rejects writes, if it does.
     pub storage_problem: Option<String>,
-    /// Since when it may miss writes that the others have, in RFC 3339.
+    /// The time since which the node may lack writes that the others have, in RFC 3339.
     pub behind_since: Option<String>,
     /// Shards that are not read from this node until its disk is repaired from the others.
     pub lost_shards: usize,
-    /// Members that are alive according to gossip but do not answer this node: since when, and why.
+    /// Members that gossip reports alive but that do not respond to this node, with the start time and the
+    /// reason.
     pub unreachable: BTreeMap<String, String>,
-    /// The recent share of TCP segments that its host had to send again, if it is large.
+    /// The recent share of TCP segments that its host retransmitted, if it is large.
     pub resent_segments_ratio: Option<f64>,
-    /// When its certificate for other nodes ends, in Unix seconds.
+    /// When its certificate for other nodes expires, in Unix seconds.
     pub certificate_expires: Option<i64>,
 }
 
@@ -32,7 +33,7 @@ impl Cluster {
         self.0.ring.report()
     }
 
-    /// How this node is.
+    /// Returns this node's health.
     pub fn health(&self) -> Health {
         let neighbours = &self.0.neighbours;
         Health {
@@ -45,10 +46,11 @@ impl Cluster {
         }
     }
 
-    /// Whether clients should use this node. Returns the problems that do not prevent that.
+    /// Checks whether clients should use this node. Returns warnings about problems that do not prevent that.
     ///
     /// # Errors
-    /// Why they should not.
+    ///
+    /// If the node is not ready, with the reason.
     pub fn check_ready(&self) -> Result<Vec<String>, Refusal> {
         self.serving()?;
         if !self.0.ring.reaches_a_quorum() {

@@ -1,6 +1,6 @@
-//! API keys: who holds one, and changes of them.
+//! API keys: authentication, and the operator commands that create, rotate, change and revoke them.
 //!
-//! A key is `saturn_ID_SECRET`. The cluster knows the hash of the secret only.
+//! A key is `saturn_ID_SECRET`. The cluster knows only the hash of the secret.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,21 +19,21 @@ use crate::metadata::tenants::{LOOK_SOON, present, tell};
 use crate::operator::tenants::check;
 use crate::peers::rpc_auth::is_same;
 
-/// What every key begins with, so that scanners for leaked secrets find it.
+/// The prefix of every key, so that scanners for leaked secrets find it.
 const PREFIX: &str = "saturn_";
-/// How long this node may take to hear of a committed change.
+/// How long this node may take to apply a committed change.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
 /// A key that was created or got a new secret. This is the only time that the secret is known.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewKey {
-    /// Its id.
+    /// The key's id.
     pub id: String,
-    /// What its holder sends.
+    /// The full token that clients send.
     pub token: String,
 }
 
-/// Whether a text has the form of a key.
+/// Returns whether a string has the form of an API key.
 pub fn is_key(token: &str) -> bool {
     token.starts_with(PREFIX)
 }
@@ -61,17 +61,19 @@ impl Cluster {
         Ok(is_right.then(|| (id.to_owned(), key.clone())))
     }
 
-    /// Whether this node has heard too little from the others for a while: it may not know which keys are revoked.
+    /// Returns whether this node has lost contact with a majority of the metadata voters for a while. It may
+    /// then not know which keys are revoked.
     pub fn is_cut_off(&self) -> bool {
         let Ok(authority) = self.authority() else { return true };
         let voters = Placement::metadata_voters(&authority.placement.load().members);
         self.0.neighbours.is_cut_off(&voters, Intervals::get().key_cut_off)
     }
 
-    /// Creates a key. `lives`: until it expires.
+    /// Creates a key that expires after `lifetime`, if that is given.
     ///
     /// # Errors
-    /// If the cluster cannot decide about it now, or has too many.
+    ///
+    /// If the cluster cannot commit the change now, or has too many keys.
     pub async fn create_key(
         &self,
         name: String,
@@ -88,15 +90,16 @@ impl Cluster {
         let expires_ms = lives.map(|lives| created_ms.saturating_add(whole_ms(lives)));
         let (former, settings) = (None, BTreeMap::new());
         let key = Key { name, grant, created_ms, expires_ms, digest, former, settings };
-        // Whoever gets the key uses it at once, and with any node.
+        // The client may use the key at once, and with any node.
         self.change_key(&id, KeyChange::Create(key)).await?;
         Ok(new)
     }
 
-    /// Gives a key another secret. The one before is accepted for some time.
+    /// Gives a key a new secret. The previous one is accepted for `overlap`.
     ///
     /// # Errors
-    /// If there is no such key, or if the cluster cannot decide about it now.
+    ///
+    /// If there is no such key, or if the cluster cannot commit the change now.
     pub async fn rotate_key(&self, id: &str, overlap: Duration) -> Result<NewKey, Refusal> {
         self.known(id)?;
         let (new, digest) = new_secret(id)?;
@@ -105,19 +108,22 @@ impl Cluster {
         Ok(new)
     }
 
-    /// Ends a key. Returns the live nodes that may not know that yet: they accept it until they hear from another one.
+    /// Revokes a key. Returns the live nodes that may not know that yet. They accept the key until they learn
+    /// of it from another node.
     ///
     /// # Errors
-    /// If there is no such key, or if the cluster cannot decide about it now.
+    ///
+    /// If there is no such key, or if the cluster cannot commit the change now.
     pub async fn revoke_key(&self, id: &str) -> Result<Vec<NodeId>, Refusal> {
         self.known(id)?;
         self.change_key(id, KeyChange::Revoke).await
     }
 
-    /// Changes settings of a key. They are in force on all nodes that are reachable when this returns.
+    /// Changes settings of a key. They are in force on all reachable nodes when this returns.
     ///
     /// # Errors
-    /// If there is no such key, if a value is wrong, or if the cluster cannot decide about it now.
+    ///
+    /// If there is no such key, if a value is invalid, or if the cluster cannot commit the change now.
     pub async fn set_key(&self, id: &str, changes: TenantChanges) -> Result<(), Refusal> {
         self.known(id)?;
         check(&changes, KEY_SETTINGS)?;
@@ -141,7 +147,8 @@ impl Cluster {
         is_known.then_some(()).ok_or_else(unknown)
     }
 
-    /// Returns the live nodes that could not be told.
+    /// Commits a change of a key and pushes it to all live nodes. Returns the nodes that could not be
+    /// reached.
     async fn change_key(&self, id: &str, change: KeyChange) -> Result<Vec<NodeId>, Refusal> {
         let authority = self.authority()?;
         if self.0.neighbours.spoken().level() < LEVEL_OF_KEYS {

@@ -1,5 +1,5 @@
-//! Changes of the member list: what one would bring, and the change itself. What would lose data or a quorum is refused
-//! unless it is forced.
+//! Operator commands that plan and commit changes of the member list. A change that would lose data or a
+//! quorum is rejected unless it is forced.
 
 use saturn_proto::report::{HistoryEntry, PlanReport, PlannedMoveReport};
 use saturn_ring::{
@@ -13,12 +13,12 @@ use crate::membership::levels::LEVEL_OF_REPLICATION;
 use crate::metadata::authority::Authority;
 
 impl Cluster {
-    /// Whether an `Authorization` header proves that its sender knows a secret of the cluster.
+    /// Returns whether an `Authorization` header proves that the client knows a secret of the cluster.
     pub fn is_operator(&self, header: &[u8]) -> bool {
         self.0.token.is_operator(header)
     }
 
-    /// Keys that sign what browsers keep. The first is for new cookies, all are accepted.
+    /// Returns the keys that sign browser cookies. The first signs new cookies, and all are accepted.
     pub fn cookie_keys(&self) -> Vec<[u8; 32]> {
         self.0.token.cookie_keys()
     }
@@ -52,10 +52,11 @@ impl Cluster {
         Ok(report)
     }
 
-    /// The moves that have not begun yet, or those that a change of the member list would cause.
+    /// Returns the moves that have not begun yet, or those that a change of the member list would cause.
     ///
     /// # Errors
-    /// If the change makes no sense.
+    ///
+    /// If the change is invalid.
     pub async fn plan(&self, change: Option<MemberChange>) -> Result<PlanReport, Refusal> {
         let authority = &self.authority()?;
         let change = change.map(|change| resolved(authority, change)).transpose()?;
@@ -88,10 +89,11 @@ impl Cluster {
         })
     }
 
-    /// The changes of the member list, the latest last.
+    /// Returns the changes of the member list, oldest first.
     ///
     /// # Errors
-    /// If this node takes no part in keeping it.
+    ///
+    /// If this node is not in the member list's Raft group.
     pub fn history(&self) -> Result<Vec<HistoryEntry>, Refusal> {
         let Some(meta) = self.authority()?.groups.cluster_meta() else {
             let text = "this node does not store the history of the member list: ask another member";
@@ -106,7 +108,7 @@ impl Cluster {
     }
 }
 
-/// The change that is meant.
+/// Turns a node's replacement by itself into a renewal of its data directory.
 fn resolved(authority: &Authority, change: MemberChange) -> Result<MemberChange, Refusal> {
     match change {
         MemberChange::Replace { old, new } if old == new => renewal(authority, new),
@@ -132,7 +134,7 @@ fn renewal(authority: &Authority, id: NodeId) -> Result<MemberChange, Refusal> {
     }
 }
 
-/// The placement with the member list after a change, and what is lost by it.
+/// Returns the placement with the member list after a change, and the data losses that the change causes.
 fn after(
     authority: &Authority,
     placement: &Placement,
@@ -151,7 +153,7 @@ fn after(
         MemberChange::Renew { id, .. } => quorums_lost(authority, placement, id),
         MemberChange::Forget(id) => {
             let losses = losses_of(authority, placement, id);
-            // What is forgotten by force is drained first.
+            // A node that is removed by force is drained first.
             if !losses.is_empty() {
                 let drain = MemberChange::Stand(id.clone(), MemberStatus::Draining);
                 meta.apply(ClusterCommand { at_ms: 0, change: drain }).map_err(invalid)?;
@@ -181,7 +183,7 @@ fn losses_of(authority: &Authority, placement: &Placement, id: &NodeId) -> Vec<S
     losses
 }
 
-/// What is lost if a node's copies are gone.
+/// Describes the quorums that are lost if a node's copies are gone.
 fn quorums_lost(authority: &Authority, placement: &Placement, id: &NodeId) -> Vec<String> {
     let view = authority.groups.control().view();
     let view = view.borrow();

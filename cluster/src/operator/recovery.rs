@@ -22,7 +22,8 @@ impl Cluster {
     /// Returns the plan of a recovery. Changes nothing.
     ///
     /// # Errors
-    /// If the cluster has its majority, or a node that is up does not answer.
+    ///
+    /// If the cluster has its majority, or a live node does not respond.
     pub async fn plan_recovery(&self) -> Result<RecoveryReport, Refusal> {
         Ok(self.survey(&self.authority()?).await?.1)
     }
@@ -98,7 +99,7 @@ impl Cluster {
         Ok((recovery, report, nodes))
     }
 
-    /// Has all `nodes` take a step. Returns the first error, after all have answered.
+    /// Runs a step on all `nodes`. Returns the first error, after all have responded.
     async fn on_all(
         &self,
         authority: &Authority,

@@ -1,4 +1,4 @@
-//! The shards: who holds them, and whether their replicas are the same.
+//! Operator commands for shards: their owners, their digests, and manual repair.
 
 use std::sync::Arc;
 
@@ -70,9 +70,10 @@ impl Cluster {
         Ok(RepairReport { shards: repaired.shards, failed: repaired.failed, taken: repaired.taken })
     }
 
-    /// Who holds a series.
+    /// Returns the shard and the owners of a series.
     ///
     /// # Errors
+    ///
     /// If this node does not serve yet.
     pub fn owners(&self, tenant: &TenantId, labels: &Labels) -> Result<OwnersReport, Refusal> {
         let Serving { authority, doors, .. } = &*self.serving()?;
@@ -123,7 +124,7 @@ impl Cluster {
     }
 }
 
-/// The shard of this number, if one is named.
+/// Validates an optional shard number.
 fn check_shard(only: Option<u16>, placement: &Placement) -> Result<Option<ShardId>, Refusal> {
     match only {
         Some(shard) if shard >= placement.shard_count() => {

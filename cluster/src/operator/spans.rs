@@ -1,4 +1,4 @@
-//! What all nodes remember of a traced request.
+//! Collects the spans of a traced request from all nodes.
 
 use std::time::Duration;
 
@@ -9,11 +9,12 @@ use saturn_proto::peer;
 use crate::core::Cluster;
 use crate::peers::spans;
 
-/// How long another node may take to answer.
+/// How long another node may take to respond.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// What all nodes have kept of a trace, each span with its node's name. Nodes that do not answer are left out.
+    /// Returns the spans that all nodes have buffered for a trace, each with its node's name. Nodes that do
+    /// not respond are skipped.
     pub async fn spans(&self, trace: TraceId) -> Vec<peer::Span> {
         let named = |node: &str, spans: Vec<peer::Span>| -> Vec<peer::Span> {
             spans

@@ -1,4 +1,4 @@
-//! Settings of tenants: what they are, and changes of them.
+//! Operator commands that report and change tenant settings.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,14 +16,15 @@ const APPLIED_WITHIN: Duration = LOOK_EVERY.saturating_mul(2);
 /// How long an operator waits for a change to be in force.
 const IN_FORCE_WITHIN: Duration = Duration::from_secs(15);
 
-/// What a node has in memory of a tenant.
+/// A tenant's active series and hosts on one node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Held {
-    /// Whose it is.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Series, each divided by the number of its replicas: over all nodes, the sum is that of the tenant's active series.
+    /// The active series, each divided by its number of replicas. The sum over all nodes is the tenant's
+    /// total.
     pub series: f64,
-    /// Hosts that they are from.
+    /// Number of hosts that the series come from.
     pub hosts: u64,
 }
 
@@ -47,9 +48,11 @@ impl Cluster {
         .await
     }
 
-    /// Replaces the ingest settings of a tenant, or the default ones, by a text that the caller has checked. Returns when they are in force.
+    /// Replaces the ingest settings of a tenant, or the default ones, with YAML that the caller has
+    /// validated. Returns when they are in force.
     ///
     /// # Errors
+    ///
     /// If they are not in force yet.
     pub async fn set_ingest(&self, tenant: Option<TenantId>, text: &str) -> Result<(), Refusal> {
         if self.0.neighbours.spoken().level() < LEVEL_OF_INGEST {
@@ -88,9 +91,10 @@ impl Cluster {
         ))
     }
 
-    /// What this node has in memory of each tenant.
+    /// Returns each tenant's active series and hosts on this node.
     ///
     /// # Errors
+    ///
     /// If this node does not serve yet.
     pub fn held(&self) -> Result<Vec<Held>, Refusal> {
         let serving = self.serving()?;
@@ -116,9 +120,10 @@ impl Cluster {
         Ok(report_of(&self.serving()?.doors.coordinator.tenants(), tenant))
     }
 
-    /// The same after changes, which are not made.
+    /// Returns the settings that a tenant would have after `changes`, without making them.
     ///
     /// # Errors
+    ///
     /// If a value is invalid, or if this node does not serve yet.
     pub fn tenant_with(
         &self,
@@ -180,7 +185,7 @@ fn report_of(tenants: &Tenants, tenant: Option<&TenantId>) -> TenantReport {
     TenantReport { tenant: tenant.map(ToString::to_string), settings }
 }
 
-/// What is set for some series of a tenant.
+/// Returns the reports of a tenant's per-series settings.
 fn of_series(tenants: &Tenants, tenant: &TenantId) -> Vec<TenantSettingReport> {
     let settings = tenants.records.get(tenant).into_iter().flat_map(|record| &record.settings);
     let report = |(name, value): (&String, &u64)| {
@@ -199,7 +204,7 @@ fn setting_report(setting: &TenantSetting, value: u64, origin: &str) -> TenantSe
     }
 }
 
-/// Checks changes of tenants, or of keys: `settings` are those that they have.
+/// Validates changes of a tenant or an API key against the `settings` that it can have.
 pub(crate) fn check(changes: &TenantChanges, settings: &[TenantSetting]) -> Result<(), Refusal> {
     for (name, value) in changes {
         let base = selector_of(name).map_or(name.as_str(), |(base, _)| base);

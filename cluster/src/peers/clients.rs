@@ -1,7 +1,7 @@
-//! The replicas as the replication layer sees them: it calls this node's own replica directly, and the others
+//! The replica clients of the replication layer: it calls this node's own replica directly, and the others
 //! over gRPC.
 //!
-//! Writes and reads use separate connections, so that a large answer never delays an acknowledgement.
+//! Writes and reads use separate connections, so that a large response never delays an acknowledgement.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 pub(crate) const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(2);
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a connection is for.
+/// The purpose of a connection. Each purpose has its own connection to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Lane {
     Append,
@@ -64,7 +64,7 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    /// The threads of `runtime` serve them, whichever thread calls.
+    /// Creates the pool. The connections run on `runtime`, whichever thread calls.
     pub(crate) fn new(token: Token, tls: Option<NodeTls>, runtime: Handle) -> Self {
         Self { token, tls, threads: Threads(runtime), channels: Mutex::new(HashMap::new()) }
     }
@@ -90,7 +90,7 @@ impl Connections {
     }
 }
 
-/// Where connections are served.
+/// Runs connection tasks on a given runtime.
 #[derive(Clone)]
 struct Threads(Handle);
 
@@ -117,7 +117,7 @@ fn connect_lazily(address: SocketAddr, tls: Option<NodeTls>, threads: Threads) -
         .connect_with_connector_lazy(connect)
 }
 
-/// All replicas of the cluster.
+/// The transport to all replicas of the cluster, including the local one.
 pub struct NodePeers {
     pub(crate) replica: Replica,
     pub(crate) cluster: ClusterId,
@@ -134,7 +134,7 @@ impl NodePeers {
         let member = self.view.borrow().member(node).ok_or_else(unknown)?.member.clone();
         let placement = self.replica.placement.load();
         let registered = placement.members.iter().find(|m| m.id == *node);
-        // Nodes outside the member list are greeted, but samples go only to members.
+        // Nodes outside the member list receive heartbeats, but samples go only to members.
         let is_known = registered.map_or(lane == Lane::Control, |r| r.generation == member.generation);
         if !is_known {
             let text = format!("{node} runs with another data directory than the one in the member list");
@@ -143,7 +143,7 @@ impl NodePeers {
         Ok(self.connections.client(member.grpc_addr, lane))
     }
 
-    /// A client for greetings.
+    /// Returns a client for heartbeats.
     pub(crate) fn control_client(&self, node: &NodeId) -> Result<Client, PeerError> {
         self.client(node, Lane::Control)
     }
@@ -203,7 +203,7 @@ impl Peers for NodePeers {
         let mut answers = client.labels(message).await.map_err(|e| wire::peer_error(&e))?.into_inner();
         while let Some(answer) = answers.message().await.map_err(|e| wire::peer_error(&e))? {
             let answers = wire::shards_labels(&request, answer)?;
-            // The receiver is gone once the read has its answers.
+            // The receiver is dropped once the read has enough responses.
             let _ = replies.send(answers).await;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Greets all members every few seconds, and passes their answers to [`Neighbours`].
+//! Sends heartbeats to all members every few seconds, and passes their responses to [`PeerHealth`].
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,30 +11,31 @@ use crate::membership::identity::Role;
 use crate::membership::neighbours::Neighbours;
 use crate::peers::clients::{Coordinator, NodePeers};
 
-/// Time between two greetings.
+/// Interval between heartbeats.
 pub(crate) const GREET_EVERY: Duration = Duration::from_secs(3);
-/// Who takes longer does not answer.
+/// A member that takes longer to respond counts as unreachable.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// If a node sends its own greetings this late, it was suspended.
+/// If a node sends its own heartbeats this late, its process was suspended.
 const STOOD_STILL: Duration = Duration::from_secs(5);
-/// Greetings under way at the same time.
+/// Maximum number of concurrent heartbeats.
 const GREETINGS_AT_ONCE: usize = 32;
 
-/// Greets the other nodes on behalf of this one.
+/// Sends this node's heartbeats.
 pub(crate) struct Greeter {
     pub(crate) neighbours: Arc<Neighbours>,
     pub(crate) peers: Arc<NodePeers>,
 }
 
 impl Greeter {
-    /// Greets all members once. `missed`: how many batches a member missed from this node.
+    /// Sends one heartbeat to every member. `missed` returns how many batches from this node a member has
+    /// missed.
     pub(crate) async fn greet_all(&self, missed: impl Fn(&NodeId) -> u64) {
         let placement = self.peers.replica.placement.load();
         let members: Vec<NodeId> = placement.members.iter().map(|member| member.id.clone()).collect();
         self.neighbours.keep_only(&members);
         let count = members.len();
-        // Members learn of frontends through their greetings. Frontends learn of each other only if they greet
-        // all live nodes.
+        // Members learn of frontends through their heartbeats. Frontends learn of each other only if they
+        // send heartbeats to all live nodes.
         let others = match self.neighbours.role() {
             Role::Member => Vec::new(),
             Role::Frontend => self.peers.view.borrow().alive_besides(&members),
@@ -77,7 +78,7 @@ impl Greeter {
         }
     }
 
-    /// Greets all members again and again, for ever.
+    /// Sends heartbeats forever.
     pub(crate) async fn run(self, coordinator: Coordinator) {
         loop {
             let slept = Instant::now();

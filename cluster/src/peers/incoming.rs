@@ -1,4 +1,4 @@
-//! Connections that come in.
+//! The listener for connections from other nodes.
 
 use std::io;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::peers::tls::{NodeTls, Stream};
 use crate::tasks;
 
-/// A new connection must send its first bytes within this time, and so must its TLS be ready.
+/// A new connection must send its first bytes, and finish its TLS handshake, within this time.
 const FIRST_BYTES_WITHIN: Duration = Duration::from_secs(10);
-/// Connections of which nothing has come yet.
+/// Maximum number of connections that have not sent anything yet.
 const WAITING_MAX: usize = 1000;
-/// After an error such as too many open files, the listener waits so long.
+/// Pause after an accept error, such as too many open files.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// Accepts connections of other nodes; yields those whose first bytes have arrived.
@@ -33,8 +33,8 @@ pub(crate) fn connections(listener: TcpListener, tls: Option<NodeTls>) -> Receiv
             let (connected, tls) = (connected.clone(), tls.clone());
             tokio::spawn(async move {
                 let _waiting = waiting;
-                // Without this option, the last part of an answer would wait until the other node acknowledges
-                // the part before.
+                // Without this option, the last part of a response would wait until the other node
+                // acknowledges the part before.
                 let _ = stream.set_nodelay(true);
                 if let Ok(Ok(stream)) = timeout(FIRST_BYTES_WITHIN, open(stream, tls)).await {
                     let _ = connected.send(Ok(stream)).await;

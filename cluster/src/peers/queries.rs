@@ -1,4 +1,4 @@
-//! Queries of other nodes, on their way to whoever answers them.
+//! Passes queries that other nodes have forwarded to this node's query handler.
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -8,25 +8,26 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 use tracing::Span;
 
-/// A query of another node.
+/// A query that another node has forwarded.
 pub struct PeerQuery {
-    /// What is asked, and by whom.
+    /// The query and its caller.
     pub query: peer::QueryRequest,
-    /// Its spans belong to this one.
+    /// The parent of the query's tracing spans.
     pub span: Span,
-    /// Takes the answer. Dropped: this node has none. Closes when nobody waits for it any more.
+    /// Receives the response. Drop it if this node cannot serve the query. It closes when the caller stops
+    /// waiting.
     pub answer: oneshot::Sender<PeerAnswer>,
 }
 
-/// An answer as HTTP has it.
+/// The HTTP response to a forwarded query.
 pub struct PeerAnswer {
-    /// Its status.
+    /// The HTTP status code.
     pub status: u16,
-    /// In pieces.
+    /// The body, as a stream of chunks.
     pub body: BoxStream<'static, Result<Bytes, String>>,
 }
 
-/// Has this node answer.
+/// Passes a query to this node's handler, and returns its response stream.
 pub(crate) async fn answer(
     queries: &mpsc::Sender<PeerQuery>,
     query: peer::QueryRequest,

@@ -1,6 +1,6 @@
-//! This node as one of a shard's replicas: fencing, then the storage engine.
+//! The local replica, which checks a request's epoch and then calls the storage engine.
 //!
-//! Local and remote requests take the same path, so that the same rule holds for both: a replica refuses a
+//! Local and remote requests take the same path, so that the same rule holds for both: a replica rejects a
 //! request whose epoch differs from its own.
 
 use std::ops::ControlFlow;
@@ -23,10 +23,10 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard, mpsc};
 use crate::membership::durability::LostShards;
 use crate::tasks;
 
-/// Most bytes of samples with which one shard answers a read: 64 Mi samples.
+/// Maximum size of the samples in one shard's read response: 64 Mi samples.
 const SHARD_BYTES_MAX: u64 = 1 << 30;
 
-/// Shards that one read takes from the archive at the same time. These threads mostly wait.
+/// Number of shards that one read fetches from the archive concurrently. These threads mostly wait.
 const COLD_THREADS: usize = 32;
 
 /// The replica side of this node.
@@ -41,12 +41,12 @@ pub struct Replica {
     admission: Admission,
 }
 
-/// The locks that gate appends, one per shard. Clones share them.
+/// One lock per shard, which appends hold shared. Clones share the locks.
 #[derive(Clone)]
 pub(crate) struct Admission(Arc<[Arc<RwLock<()>>]>);
 
 impl Admission {
-    /// For shards below this number.
+    /// Creates the locks for `shards` shards.
     pub(crate) fn new(shards: u16) -> Self {
         Self((0..shards).map(|_| Arc::default()).collect())
     }
@@ -87,7 +87,7 @@ impl Replica {
         }
     }
 
-    /// Refuses a query from a node whose member list is too old: it may not ask all shards.
+    /// Rejects a query from a node whose member list is too old, because that node may not read all shards.
     fn check_members(&self, members: u64) -> Result<(), ShardRefusal> {
         let required = self.placement.load().tenants.required;
         if members < required {
@@ -99,7 +99,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether a query may read a shard.
+    /// Checks whether a query may read a shard.
     fn admit(&self, (shard, epoch): (ShardId, Epoch), members: u64) -> Result<(), ShardRefusal> {
         self.check_members(members)?;
         self.check(shard, epoch, Access::Read)
@@ -116,11 +116,12 @@ impl Replica {
         }
     }
 
-    /// Where this node is, and from which time on samples of these tenants have come or gone since an earlier position.
+    /// Returns this replica's position, and the earliest timestamp at which samples of these tenants were
+    /// added or removed since an earlier position.
     pub(crate) fn changes(&self, tenants: &[TenantId], since: Option<Position>) -> Changes {
         let (process, at) = self.engine.moment();
         let placement = self.placement.load();
-        // The asking node may not know yet that a tenant has more shards, but one node of each quorum does.
+        // The calling node may not know yet that a tenant has more shards, but one node of each quorum does.
         let epochs =
             placement.tenants.widened + placement.shards.iter().map(|record| record.epoch.0).sum::<u64>();
         let now = Position { process, at_us: u64::try_from(at.as_micros()).unwrap_or(u64::MAX), epochs };
@@ -135,7 +136,7 @@ impl Replica {
         Changes { now, from }
     }
 
-    /// Refuses if this node may miss acknowledged data of the shard.
+    /// Fails if this node may lack acknowledged data of the shard.
     pub(crate) fn check_whole(&self, shard: ShardId) -> Result<(), ShardRefusal> {
         if self.lost_shards.contains(shard) {
             let text = "its disk lost acknowledged data and is being repaired from the other replicas";
@@ -144,7 +145,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether its disk has lost nothing that is still to be copied back.
+    /// Returns whether the disk has no lost data that is still to be copied back.
     pub(crate) fn is_whole(&self) -> bool {
         self.lost_shards.shards().is_empty()
     }
@@ -160,7 +161,7 @@ impl Replica {
         }
     }
 
-    /// Stores the batches whose epoch is current; answers when they are durable.
+    /// Stores the batches whose epoch is current. Returns when they are durable.
     pub(crate) async fn append(&self, request: AppendRequest) -> Vec<BatchReply> {
         let shards = request.batches.iter().map(|fenced| fenced.batch.shard).collect();
         let _admitted = self.admission.enter(shards).await;
@@ -186,13 +187,13 @@ impl Replica {
         replies.into_iter().map(reply).map(|reply| reply.expect("the engine answers each batch")).collect()
     }
 
-    /// What the outcome of a batch means for its sender.
+    /// Converts the storage engine's outcome of a batch into the reply to the coordinator.
     fn reply(&self, batch: &ShardBatch, outcome: AppendOutcome) -> BatchReply {
         let AppendOutcome { mut unknown, refused } = outcome;
         let Some((_, limit)) = refused.first() else { return BatchReply::Stored { unknown } };
         let series = refused.iter().map(|(index, _)| *index);
         if !unknown.is_empty() {
-            // All come again with labels, and the refused ones are refused then.
+            // The coordinator resends all of these series with labels, and the limit then rejects them again.
             unknown.extend(series);
             unknown.sort_unstable();
             return BatchReply::Stored { unknown };
@@ -201,7 +202,7 @@ impl Replica {
         BatchReply::TooManySeries { series: series.collect(), limit: limit.to_owned(), reason }
     }
 
-    /// The name of a limit, and what it says.
+    /// Returns the name of a limit and its error message.
     fn describe(&self, tenant: &TenantId, limit: SeriesLimit) -> (&'static str, String) {
         let (name, what) = match limit {
             SeriesLimit::Node => {
@@ -247,7 +248,7 @@ impl Replica {
                 Ok(())
             }
         });
-        // The other parts notice it, too, if the sink wants no more.
+        // If the sink needs no more data, the other threads notice that too.
         reading.await.into_iter().collect()
     }
 
@@ -275,9 +276,9 @@ impl Replica {
         Ok((held, self.check(shard.0, shard.1, Access::Read).map(|()| found)))
     }
 
-    /// Reads one shard and passes its series to `each`, until that breaks. Blocks. If this returns a refusal, the
-    /// passed series do not count: for example, the record may have changed during the read, and this node may
-    /// have deleted its copy.
+    /// Reads one shard and passes its series to `each`, until that breaks. Blocks. If this returns a
+    /// rejection, the caller must discard the series: for example, the record may have changed during the
+    /// read, and this node may have deleted its copy.
     pub fn read_shard(
         &self,
         (shard, epoch): (ShardId, Epoch),
@@ -288,7 +289,7 @@ impl Replica {
         self.check(shard, epoch, Access::Read)
     }
 
-    /// What a request wants of a shard.
+    /// Opens the stream of a shard's series that the request selects.
     fn stream(
         &self,
         shard: (ShardId, Epoch),
@@ -342,7 +343,7 @@ impl Replica {
                         return Ok(());
                     }
                 }
-                // The receiver is gone once the read has its answers.
+                // The receiver is dropped once the read has enough responses.
                 let _ = batch.finish().map(|rest| replies.blocking_send(rest));
                 Ok(())
             }
@@ -350,7 +351,8 @@ impl Replica {
         reading.await.into_iter().collect()
     }
 
-    /// Label names or values, if they are asked for, of several shards at once: most have the same.
+    /// Reads label names or values, if the request is for them. It reads several shards at once, because most
+    /// have the same strings.
     fn texts(
         &self,
         shards: &[(ShardId, Epoch)],
@@ -366,7 +368,8 @@ impl Replica {
         }
     }
 
-    /// About how much a selection has in these shards, judged by those of them that this node has. `None`: it has none.
+    /// Estimates the size of a selection in these shards, by extrapolating from those that this node has.
+    /// Returns `None` if it has none.
     pub async fn estimate(&self, selection: Selection, mut shards: Vec<ShardId>) -> Option<Estimate> {
         let (all, placement, engine) = (shards.len() as u64, self.placement.load(), self.engine.clone());
         let is_own = |shard: &ShardId| {
@@ -420,14 +423,15 @@ impl Replica {
         CardinalityReply { counted, refused }
     }
 
-    /// The time before which all selected samples of a shard are those of another replica, which knows this.
+    /// Returns the timestamp before which the selected samples of a shard match those of another replica with
+    /// the hashes `theirs`.
     fn same_before(&self, shard: ShardId, selection: &Selection, theirs: Option<&Known>) -> i64 {
         let range = (selection.start, selection.end);
         let same = theirs.and_then(|theirs| self.engine.same_before(shard, range, theirs));
         same.map_or(i64::MIN, |same| same.0)
     }
 
-    /// `texts` go with the first answer.
+    /// Reads one shard's label data. `strings` are moved into the first response.
     fn labels_of_shard(
         &self,
         shard: ShardId,
@@ -474,14 +478,14 @@ fn limits(series_max: usize) -> ReadLimits {
     ReadLimits { series_max, bytes_max: SHARD_BYTES_MAX }
 }
 
-/// Reads shards off the async threads, some on each of so many threads.
+/// Distributes shards over `threads` blocking threads and reads them.
 async fn in_parts<W: FnOnce() -> Result<(), PeerError> + Send + 'static>(
     shards: &[(ShardId, Epoch)],
     threads: usize,
     work: impl Fn(Vec<(ShardId, Epoch)>) -> W,
 ) -> Vec<Result<(), PeerError>> {
     let parts = threads.min(shards.len());
-    // Neighbours are read at the same time, so that answers come in the order of the shards.
+    // Adjacent shards are read concurrently, so that responses arrive in shard order.
     let part = |first: usize| shards.iter().skip(first).step_by(parts).copied().collect();
     let running: Vec<_> = (0..parts).map(|first| tokio::task::spawn_blocking(work(part(first)))).collect();
     let done = futures::future::join_all(running).await.into_iter();

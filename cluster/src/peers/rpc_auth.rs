@@ -1,8 +1,9 @@
-//! Authentication: every call between nodes, and every change by an operator, proves knowledge of the cluster's
-//! secret.
+//! Authentication: every call between nodes, and every change by an operator, proves knowledge of the
+//! cluster's secret.
 //!
-//! The token is a hash of the secret, sent as call metadata. It keeps strangers and nodes of other clusters
-//! out; it does not hide the traffic: on networks that others can read, run the nodes inside a tunnel.
+//! The token is a hash of the secret, sent as call metadata. It keeps unauthenticated clients and nodes of
+//! other clusters out. It does not hide the traffic: on networks that others can read, run the nodes inside a
+//! tunnel.
 
 use std::sync::Arc;
 
@@ -17,12 +18,12 @@ use crate::peers::spans;
 
 const METADATA_KEY: &str = "x-saturn-cluster-token";
 
-/// Adds the token to outgoing calls and checks incoming ones. Clones share the current secrets. Calls also say to which traced request
-/// they belong.
+/// Adds the token and the trace context to outgoing calls, and checks the token of incoming ones. Clones
+/// share the current secrets.
 #[derive(Clone)]
 pub(crate) struct Token(Arc<RwLock<Vec<Proofs>>>);
 
-/// What follows from one secret.
+/// The credentials derived from one secret.
 struct Proofs {
     rpc: MetadataValue<Ascii>,
     operator: String,
@@ -41,12 +42,12 @@ impl Token {
         Self(Arc::new(RwLock::new(secrets.iter().map(Proofs::of).collect())))
     }
 
-    /// From now on, these secrets count.
+    /// Replaces the secrets.
     pub(crate) fn replace(&self, secrets: &[&[u8]]) {
         *self.0.write() = secrets.iter().map(Proofs::of).collect();
     }
 
-    /// Refuses a call without a valid token. The comparison takes constant time.
+    /// Rejects a call without a valid token. The comparison takes constant time.
     pub(crate) fn check(&self, request: Request<()>) -> Result<Request<()>, Status> {
         let given = request.metadata().get(METADATA_KEY).map(MetadataValue::as_bytes).unwrap_or_default();
         let right = self.0.read().iter().filter(|wanted| is_same(given, wanted.rpc.as_bytes())).count();
@@ -61,12 +62,12 @@ impl Token {
 }
 
 impl Token {
-    /// Whether an `Authorization` header proves that its sender knows a secret.
+    /// Returns whether an `Authorization` header proves that the client knows a secret.
     pub(crate) fn is_operator(&self, header: &[u8]) -> bool {
         self.0.read().iter().filter(|wanted| is_same(header, wanted.operator.as_bytes())).count() > 0
     }
 
-    /// Keys that follow from the secrets, for what the cluster signs in browsers.
+    /// Returns the keys for signing browser cookies, derived from the secrets.
     pub(crate) fn cookie_keys(&self) -> Vec<[u8; 32]> {
         self.0.read().iter().map(|proofs| proofs.cookies).collect()
     }
@@ -84,7 +85,7 @@ fn token_of(secret: &[u8]) -> MetadataValue<Ascii> {
     value
 }
 
-/// Takes the same time wherever they differ.
+/// Compares two byte strings in constant time.
 pub(crate) fn is_same(given: &[u8], wanted: &[u8]) -> bool {
     let differences = given.iter().zip(wanted).fold(0, |all, (a, b)| all | (a ^ b));
     given.len() == wanted.len() && differences == 0

@@ -13,10 +13,10 @@ use crate::membership::gossip::GossipRequest;
 use crate::membership::secret_file::{SecretFile, Secrets};
 use crate::peers::rpc_auth::Token;
 
-/// How often the file is looked at.
+/// Interval between checks of the file.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// Follows the file for as long as the node lives.
+/// Watches the file for as long as the node runs.
 pub(crate) async fn follow(
     file: Option<SecretFile>,
     mut hangup: Signal,
@@ -60,7 +60,7 @@ async fn apply(secrets: &Secrets, token: &Token, gossip: &mpsc::Sender<GossipReq
     let secrets = secrets.expose();
     let keys = KeyRing::new(&secrets).expect("a file of secrets has one or two that are long enough");
     token.replace(&secrets);
-    // The task ends with the node only.
+    // The gossip task stops only when the node does.
     let _ = gossip.send(GossipRequest::SetKeys(keys)).await;
     tracing::info!(accepted = secrets.len(), "replaced the cluster secrets");
 }

@@ -1,7 +1,7 @@
-//! Traced requests. A request is traced if its sender wants that. What then takes time on its way is a span, on each node that takes
-//! part: calls between nodes say whose they are with W3C's header `traceparent`.
+//! Request tracing across nodes. A request is traced if its client asks for that. Each node that takes part
+//! records spans, and calls between nodes carry the W3C `traceparent` header.
 //!
-//! Nodes keep their latest spans, and any node can ask for those of a trace.
+//! Nodes buffer their latest spans, and any node can fetch those of a trace.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -20,16 +20,16 @@ use saturn_proto::peer;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-/// The name of spans that others are parts of. Without one there are no others.
+/// The name of a request's root span. Other spans are recorded only inside one.
 pub const REQUEST: &str = "request";
-/// So many spans are kept, each with so many characters.
+/// Maximum number of buffered spans, and maximum number of characters in each.
 const KEPT_MAX: usize = 20_000;
 const TEXT_MAX: usize = 300;
 
-/// All requests of a process have one log, and one memory of spans.
+/// The span buffer. It is global, like the process's log.
 static KEPT: Mutex<VecDeque<(TraceId, peer::Span)>> = Mutex::new(VecDeque::new());
 
-/// Keeps the spans that end.
+/// A span processor that buffers finished spans.
 #[derive(Debug)]
 pub struct KeepSpans;
 
@@ -68,7 +68,7 @@ fn message(span: &SpanData) -> peer::Span {
     }
 }
 
-/// A selector can be as long as a query.
+/// Truncates a span's description, because a selector can be as long as a query.
 fn shortened(mut text: String) -> String {
     if let Some((end, _)) = text.char_indices().nth(TEXT_MAX) {
         text.truncate(end);
@@ -77,7 +77,7 @@ fn shortened(mut text: String) -> String {
     text
 }
 
-/// What this node has kept of a trace.
+/// Returns the buffered spans of a trace.
 pub(crate) fn kept(trace: &[u8]) -> Vec<peer::Span> {
     let kept = KEPT.lock();
     let of_trace = kept.iter().filter(|(id, _)| id.to_bytes() == trace);
@@ -106,7 +106,7 @@ impl Injector for NewHeaders<'_> {
     }
 }
 
-/// The span of a request whose sender traces it; otherwise none.
+/// Starts a request span if the headers ask for tracing. Otherwise returns a disabled span.
 pub fn wanted_by(headers: &HeaderMap, name: impl FnOnce() -> String) -> Span {
     if !headers.contains_key("traceparent") {
         return Span::none();
@@ -116,17 +116,17 @@ pub fn wanted_by(headers: &HeaderMap, name: impl FnOnce() -> String) -> Span {
         return Span::none();
     }
     let span = begin(&name());
-    // It has not started yet.
+    // This cannot fail, because the span has not started yet.
     let _ = span.set_parent(parent);
     span
 }
 
-/// The span of a request that is traced whatever its sender says.
+/// Starts the span of a request that is traced regardless of its headers.
 pub fn begin(name: &str) -> Span {
     tracing::info_span!(REQUEST, otel.name = name, otel.kind = "server", status = tracing::field::Empty)
 }
 
-/// Says whose a call is, if it belongs to a traced request.
+/// Adds the current trace context to the headers of a call, if the request is traced.
 pub(crate) fn pass_on(headers: &mut HeaderMap) {
     let span = Span::current();
     if !span.is_none() {
@@ -134,7 +134,7 @@ pub(crate) fn pass_on(headers: &mut HeaderMap) {
     }
 }
 
-/// The ids of a span: of its trace, and its own.
+/// Returns a span's trace id and span id.
 pub fn ids(span: &Span) -> (TraceId, u64) {
     let context = span.context();
     let ids = context.span().span_context().clone();

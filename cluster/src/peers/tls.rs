@@ -1,7 +1,8 @@
-//! TLS between nodes. By its certificate, each proves to the other that it is a node of the cluster.
+//! Mutual TLS between nodes. Each side proves with its certificate that it is a node of the cluster.
 //!
-//! The certificate must come from the cluster's own authority and have the name [`NODE_NAME`]. All nodes may share one.
-//! The files are read again while the node runs; connections that exist go on with the certificate that they began with.
+//! The certificate must come from the cluster's own CA and have the name [`NODE_NAME`]. All nodes may share
+//! one. The files are reloaded while the node runs; existing connections keep the certificate that they began
+//! with.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,17 +28,17 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tonic::transport::server::Connected;
 
-/// The files in the folder, named as cert-manager names them: the authority, the certificate and its key.
+/// The files in the directory, named as cert-manager names them: the CA, the certificate and its key.
 const FILES: [&str; 3] = ["ca.crt", "tls.crt", "tls.key"];
 /// The first byte of a connection with TLS.
 const HANDSHAKE: u8 = 0x16;
 const HTTP2: &[u8] = b"h2";
-/// Time between two looks at the files.
+/// Interval between checks of the files.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Time between two log lines about nodes that connect without TLS.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
 
-/// What is wrong with the files.
+/// Error for a missing or invalid certificate file.
 #[derive(Debug, thiserror::Error)]
 #[error("{file}: {text}")]
 pub struct TlsProblem {
@@ -57,16 +58,16 @@ struct Shared {
     complained: Mutex<Option<Instant>>,
 }
 
-/// The files, ready for use.
+/// The loaded TLS configuration, with the file contents that it came from.
 struct Certificates {
     files: [Vec<u8>; 3],
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    /// When this node's certificate ends, in Unix seconds.
+    /// When this node's certificate expires, in Unix seconds.
     expires: i64,
 }
 
-/// Equal if they come from the same folder.
+/// Two values are equal if they come from the same directory and have the same mode.
 impl PartialEq for NodeTls {
     fn eq(&self, other: &Self) -> bool {
         self.0.folder == other.0.folder && self.0.is_optional == other.0.is_optional
@@ -75,7 +76,7 @@ impl PartialEq for NodeTls {
 
 impl Eq for NodeTls {}
 
-/// Without the keys.
+/// Omits the keys.
 impl std::fmt::Debug for NodeTls {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("NodeTls").field(&self.0.folder).field(&self.0.is_optional).finish()
@@ -83,10 +84,11 @@ impl std::fmt::Debug for NodeTls {
 }
 
 impl NodeTls {
-    /// Reads the files in a folder. `is_optional`: connections without TLS are allowed as well.
+    /// Reads the files in a directory. With `is_optional`, connections without TLS are allowed as well.
     ///
     /// # Errors
-    /// If a file is missing or wrong.
+    ///
+    /// If a file is missing or invalid.
     pub fn read(folder: PathBuf, is_optional: bool) -> Result<Self, TlsProblem> {
         let now = Certificates::load(&folder, read(&folder)?)?;
         let (now, complained) = (RwLock::new(Arc::new(now)), Mutex::default());
@@ -97,12 +99,12 @@ impl NodeTls {
         Arc::clone(&self.0.now.read())
     }
 
-    /// When this node's certificate ends, in Unix seconds.
+    /// Returns when this node's certificate expires, in Unix seconds.
     pub(crate) fn expires(&self) -> i64 {
         self.now().expires
     }
 
-    /// Takes changes of the files into force, for ever.
+    /// Reloads the files whenever they change, forever.
     pub(crate) async fn follow(self, registry: Arc<Mutex<Registry>>) {
         let expires = Gauge::<i64>::default();
         let help = "When the certificate for connections with other nodes expires, in Unix seconds";
@@ -135,7 +137,7 @@ impl NodeTls {
         Ok(())
     }
 
-    /// Lets another node in, whose first bytes have arrived.
+    /// Accepts a connection from another node, after its first bytes have arrived.
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
         let mut first = [0];
         stream.peek(&mut first).await?;

@@ -1,7 +1,8 @@
-//! Converts the replication layer's requests and answers to and from the messages of the internal service.
+//! Converts the replication layer's requests and responses to and from the messages of the internal gRPC
+//! service.
 //!
-//! Answers of other nodes are checked here: an answer that does not match its request is an error of that peer,
-//! and the quorum continues without it.
+//! Responses of other nodes are validated here. A response that does not match its request is an error of
+//! that peer, and the quorum continues without it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -220,7 +221,7 @@ pub(crate) fn select_request_from(message: &peer::SelectRequest) -> Result<Selec
     })
 }
 
-/// One shard's answer being cut into frames of about `frame_bytes`.
+/// Splits one shard's response into frames of about `frame_bytes`.
 pub(crate) struct FrameWriter {
     frame: peer::SelectFrame,
     bytes: usize,
@@ -246,7 +247,7 @@ impl FrameWriter {
         Some(std::mem::replace(&mut self.frame, next))
     }
 
-    /// The last frame. After a refusal, the series that were sent do not count.
+    /// Returns the last frame. After a rejection, the receiver discards the series that were sent.
     pub(crate) fn finish(self, read: Result<(), ShardRefusal>) -> peer::SelectFrame {
         match read {
             Ok(()) => peer::SelectFrame { done: true, ..self.frame },
@@ -263,18 +264,18 @@ fn empty_frame(shard: u32) -> peer::SelectFrame {
     peer::SelectFrame { shard, series: Vec::new(), done: false, refusal: None }
 }
 
-/// Assembles the frames of an answer. A shard counts once its last frame has arrived.
+/// Assembles the frames of a response. A shard counts once its last frame has arrived.
 pub(crate) struct SelectCollector {
     series_max: usize,
     /// The shards whose last frame has not come.
     open: HashMap<ShardId, Growing>,
 }
 
-/// What has come of a shard.
+/// The data received so far for one shard.
 #[derive(Default)]
 struct Growing {
     series: Vec<SeriesColumns>,
-    /// Of all series.
+    /// The size of all its series.
     held: Footprint,
 }
 
@@ -284,8 +285,8 @@ impl SelectCollector {
         Self { series_max: request.series_max, open: open.collect() }
     }
 
-    /// Takes a frame, and calls `hold` with what its shard holds now. Returns the shard's answer if this was the
-    /// last frame.
+    /// Adds a frame, and calls `charge` with the current size of its shard. Returns the shard's reply if this
+    /// was the last frame.
     pub(crate) fn add(
         &mut self,
         frame: peer::SelectFrame,
@@ -314,7 +315,7 @@ impl SelectCollector {
         Ok(Some(ShardReply { shard, result }))
     }
 
-    /// The stream has ended.
+    /// Checks that the stream has completed all shards.
     pub(crate) fn finish(self) -> Result<(), PeerError> {
         if !self.open.is_empty() {
             return Err(misfit("the stream ended before its last frame"));
@@ -394,7 +395,7 @@ pub(crate) fn labels_request_from(message: &peer::LabelsRequest) -> Result<Label
     Ok(LabelsRequest { selection, shards, members: message.members, question, limit })
 }
 
-/// One shard's answer. One that is too large for a message is refused.
+/// Encodes one shard's response. A response that is too large for a message becomes a rejection.
 pub(crate) fn shard_labels_message(reply: ShardReply<LabelsAnswer>) -> peer::ShardLabels {
     let shard = peer::ShardLabels { shard: u32::from(reply.shard.0), ..peer::ShardLabels::default() };
     let refusal = match reply.result {
@@ -452,7 +453,7 @@ fn labels_message(shard: peer::ShardLabels, items: LabelItems, truncated: bool) 
     }
 }
 
-/// All answers of a message.
+/// Decodes all shard responses in a message.
 pub(crate) fn shards_labels(
     request: &LabelsRequest,
     mut labels: peer::ShardLabels,

@@ -23,7 +23,8 @@ const AGREE_WITHIN: Duration = Duration::from_secs(600);
 /// Time between two checks whether the engine is being closed.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// The storage engine's way to the other replicas. It is weak, because the cluster owns the engine.
+/// Lets the storage engine compare a day with the other replicas. It holds a weak reference, because the
+/// cluster owns the engine.
 #[derive(Debug)]
 pub(crate) struct Agreement {
     core: Weak<Core>,
@@ -60,7 +61,7 @@ impl Replicas for Agreement {
     }
 }
 
-/// A shard of which this node has a complete replica, and the other nodes that could form a quorum with it.
+/// Progress towards a quorum for a shard of which this node has a complete replica.
 struct Quorum {
     record: ShardRecord,
     others: Vec<NodeId>,
@@ -74,7 +75,7 @@ impl Quorum {
             self.missing.saturating_sub(self.record.slots.iter().filter(|slot| *slot == node).count());
     }
 
-    /// The next node to ask, unless the quorum is reached.
+    /// Returns the next node to call, unless the quorum is reached.
     fn next(&mut self) -> Option<NodeId> {
         self.others.pop().filter(|_| self.missing > 0)
     }
@@ -119,10 +120,12 @@ impl Cluster {
         bail!("the replicas differ")
     }
 
-    /// Copies the samples of some whole 2 h windows that this node lacks from a quorum of the shard's replicas.
+    /// Copies the samples of some whole 2 h windows that this node lacks from a quorum of the shard's
+    /// replicas.
     ///
     /// # Errors
-    /// If too few replicas answer.
+    ///
+    /// If too few replicas respond.
     pub async fn gather(
         &self,
         shard: ShardId,
@@ -138,10 +141,12 @@ impl Cluster {
         self.0.neighbours.behind().since_ms().is_some()
     }
 
-    /// [`Cluster::gather`] for the windows that end before `until`, and that have changed on other replicas since their last repair.
+    /// Like [`Cluster::sync_from_quorum`], for the windows that end before `until` and have changed on other
+    /// replicas since their last repair.
     ///
     /// # Errors
-    /// If too few replicas answer.
+    ///
+    /// If too few replicas respond.
     pub async fn gather_missed(&self, shard: ShardId, until: TimestampMs) -> anyhow::Result<()> {
         let (transfers, mut quorum) = (self.serving()?.mover.transfers(), self.quorum(shard)?);
         let mut changed = BTreeSet::new();

@@ -1,5 +1,5 @@
-//! Deletions: the replicas agree on them in the shard's record, and each node carries them out in its storage
-//! before that record is in force there.
+//! Replicated deletions: a deletion is committed to the shard's record, and each node applies it to its
+//! storage before that record is in force there.
 
 use std::time::Duration;
 
@@ -21,18 +21,18 @@ const SELECTORS_BYTES_MAX: usize = 4096;
 /// Maximum size of all deletions in the records of all shards. Records keep them until they are done, and nodes
 /// send each other all records in one message (`wire::MESSAGE_BYTES_MAX`).
 const RECORDS_BYTES_MAX: usize = 32 << 20;
-/// Number of shards that decide in parallel.
+/// Number of shards that commit a deletion concurrently.
 const DECISIONS_AT_ONCE: usize = 64;
-/// How long all of them have.
+/// Timeout for the commits of all shards.
 const DECISIONS_WITHIN: Duration = Duration::from_secs(30);
 
-/// Most bytes for one deletion in a cluster of so many shards.
+/// Returns the maximum size of one deletion in a cluster of `shards` shards.
 pub(crate) fn selectors_bytes_max(shards: u16) -> usize {
     SELECTORS_BYTES_MAX.min(RECORDS_BYTES_MAX / DELETIONS_MAX / usize::from(shards))
 }
 
-/// Lets the replicas of each shard agree on a deletion. It covers all shards, because the tenant's series may
-/// have been in others before. Returns the new records, and the shards that did not agree, with the reasons.
+/// Commits a deletion in every shard, because the tenant's series may have been in other shards before.
+/// Returns the new records, and the shards that failed with their errors.
 pub(crate) async fn agree(
     authority: &Authority,
     selections: &[Selection],
@@ -67,10 +67,11 @@ pub(crate) fn late_shards(records: &[(ShardId, ShardRecord)], missing: &[(NodeId
     records.iter().filter(|(_, record)| is_late(record)).map(|(shard, _)| *shard).collect()
 }
 
-/// Stores the deletions of a shard's record as rows of its Raft group, if the group has an archive. The archive needs them until it has
-/// rewritten its objects, which may be long after the record has forgotten them.
+/// Stores the deletions of a shard's record in its shard store, if the shard has an archive. The archive
+/// needs them until it has rewritten its objects, which may be long after the record has dropped them.
 ///
 /// # Errors
+///
 /// If this node does not lead the group, or there is no majority.
 pub(crate) async fn record_for_archive(
     authority: &Authority,
@@ -96,7 +97,8 @@ pub(crate) async fn record_for_archive(
         .find(|(led, _)| *led == shard)
         .context("this node does not lead the shard")?
         .1;
-    // A row at a time, because the selectors of all deletions may be too large for one entry.
+    // One store entry per proposal, because the selectors of all deletions may be too large for one log
+    // entry.
     for row in new {
         authority
             .groups
@@ -106,16 +108,18 @@ pub(crate) async fn record_for_archive(
     Ok(())
 }
 
-/// Carries out the deletions of a placement before it is adopted, in the shards that this node stores. Each
-/// deletion is done exactly once, even after a crash, because the storage remembers the last one. No append that
-/// was admitted under an older record may be in progress: it could store deleted samples again. Blocks.
+/// Applies the deletions of a placement before it is adopted, in the shards that this node stores. Each
+/// deletion is applied exactly once, even after a crash, because the storage remembers the last one. No
+/// append that was admitted under an older record may be in progress: it could store deleted samples again.
+/// Blocks.
 ///
-/// If this copy missed deletions that are already removed from the record, it can never catch up on them. It is
-/// dropped if the shard is going to be fetched from the other nodes anyway: because it is moving here, or because
-/// it is `lost_shards`.
+/// If this copy missed deletions that are already removed from the record, it can never catch up on them. It
+/// is dropped if the shard is going to be fetched from the other nodes anyway: because it is moving here, or
+/// because it is in `lost_shards`.
 ///
 /// # Errors
-/// If the storage fails; then the placement must not be adopted.
+///
+/// If the storage fails. The placement must then not be adopted.
 pub(crate) fn carry_out(
     engine: &Engine,
     me: &NodeId,
@@ -152,10 +156,11 @@ pub(crate) fn carry_out(
     Ok(())
 }
 
-/// Whether there are deletions to carry out. If so, this flushes the memory first: appends are locked out during
-/// [`carry_out`], which then has little left to flush. Blocks.
+/// Returns whether there are deletions to apply. If so, this flushes the head first: appends are blocked
+/// during [`apply`], which then has little left to flush. Blocks.
 ///
 /// # Errors
+///
 /// If the storage fails.
 pub(crate) fn prepare(engine: &Engine, me: &NodeId, placement: &Placement) -> Result<bool, StorageError> {
     let mut is_any = false;

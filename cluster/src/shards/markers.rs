@@ -1,7 +1,8 @@
-//! How far this node has compared each shard with each of its other replicas.
+//! Repair markers, which record how far this node has compared each shard with each of its other replicas.
 //!
-//! A marker stands for a moment in the other node's storage, which can list the windows that have changed since. So a node that was down
-//! compares everything that it may have missed, however old the samples, and nothing else. The markers are kept in `repair.json`.
+//! A marker is a position in the other node's storage, which can list the windows that have changed since. So
+//! a node that was down compares everything that it may have missed, however old the samples, and nothing
+//! else. The markers are kept in `repair.json`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::files::replace_file;
 
-/// The marker that stands for a node's present, whatever that is.
+/// The marker that stands for a node's current position, whatever that is.
 const NOW: u64 = u64::MAX;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -28,7 +29,7 @@ struct File {
 
 #[derive(Debug, Default)]
 pub(crate) struct Markers {
-    /// `None`: they are not stored.
+    /// The file's path, or `None` if the markers are not stored.
     path: Option<PathBuf>,
     file: Mutex<File>,
 }
@@ -46,20 +47,21 @@ impl Markers {
         markers
     }
 
-    /// The marker for the next request. `None`: nothing counts as changed.
+    /// Returns the marker for the next request. With `None`, no window counts as changed.
     pub(crate) fn get(&self, shard: ShardId, node: &NodeId) -> Option<u64> {
         let file = self.file.lock();
         let known = file.markers.get(node.as_str()).and_then(|shards| shards.get(&shard.0)).copied();
         Some(known.unwrap_or(if file.is_inherited { NOW } else { 0 })).filter(|marker| *marker != NOW)
     }
 
-    /// This node has everything that another one had of a shard at a marker. A node of version 0.2.0 has no markers, and sends 0.
+    /// Records that this node has everything that another one had of a shard at `marker`. A node of version
+    /// 0.2.0 has no markers, and sends 0.
     pub(crate) fn set(&self, shard: ShardId, node: &NodeId, marker: u64) {
         let marker = if marker == 0 { NOW } else { marker };
         self.file.lock().markers.entry(node.to_string()).or_default().insert(shard.0, marker);
     }
 
-    /// All shards were compared with all of their nodes.
+    /// Records that all shards were compared with all of their nodes.
     pub(crate) fn note_complete(&self) {
         self.file.lock().is_inherited = false;
     }

@@ -23,7 +23,7 @@ use crate::shards::transfer::{Progress, Transfers, WindowDigests, Windows, diffe
 use crate::steps;
 use crate::tasks;
 
-/// Time between two looks at the placement.
+/// Interval between checks of the placement.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Time between two searches for shards that moved away.
 const CLEAN_EVERY: Duration = Duration::from_secs(15);
@@ -32,9 +32,9 @@ const CLEAN_EVERY: Duration = Duration::from_secs(15);
 const CLEAN_PAUSE_MAX: Duration = Duration::from_secs(900);
 /// How long a node stays a voter in the group of a shard that moved away, unless it knows that it was removed.
 const VOTE_FOR: Duration = Duration::from_secs(120);
-/// Pause after a step that failed; it doubles up to the largest.
+/// Initial pause after a failed step. It doubles up to the maximum.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
-/// Largest pause.
+/// Maximum pause after a failed step.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// A shard on its way to this node.
@@ -44,7 +44,7 @@ struct Coming {
     progress: watch::Receiver<Progress>,
 }
 
-/// The old copy of a shard that could not be deleted yet.
+/// The retry state of an old copy that could not be deleted yet.
 #[derive(Clone, Debug)]
 struct Staying {
     why: String,
@@ -54,7 +54,7 @@ struct Staying {
 }
 
 impl Staying {
-    /// After another attempt that failed.
+    /// Returns the state after another failed attempt.
     fn next(before: Option<&Self>, why: String, now: Instant) -> Self {
         let pause = before.map_or(CLEAN_EVERY, |before| (before.pause * 2).min(CLEAN_PAUSE_MAX));
         Self { why, pause, again: now + pause }
@@ -69,7 +69,7 @@ pub(crate) struct MoveStatus {
     pub(crate) progress: Progress,
 }
 
-/// See the module's description. Cloning shares everything.
+/// Runs the moves to this node, and cleans up after moves away from it. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Mover {
     authority: Authority,
@@ -85,7 +85,7 @@ impl Mover {
         Self { authority, transfers, engine, coming: Arc::default(), leaving: Arc::default() }
     }
 
-    /// Copies shards from other nodes, and compares with them.
+    /// Returns the client that copies shards from other nodes and compares with them.
     pub(crate) fn transfers(&self) -> Arc<Transfers> {
         Arc::clone(&self.transfers)
     }
@@ -172,7 +172,8 @@ impl Mover {
         }
     }
 
-    /// Carries out the steps of [`Taking`] until the shard's next record is committed, and returns that.
+    /// Runs the steps of one phase of a move until the shard's next record is committed, and returns that
+    /// record.
     async fn take_step(
         &self,
         shard: ShardId,
@@ -213,7 +214,7 @@ impl Mover {
         }
     }
 
-    /// Takes all that a node has of the shard.
+    /// Copies all of the source's data for the shard.
     async fn fetch(
         &self,
         shard: ShardId,
@@ -268,8 +269,8 @@ impl Mover {
         }
     }
 
-    /// Deletes the copies of shards that moved away, once the new owners hold the same. `staying`: copies that
-    /// could not be deleted so far.
+    /// Deletes the copies of shards that moved away, once the new owners hold the same data. `backoffs`
+    /// tracks the copies that could not be deleted so far.
     async fn clean(&self, staying: &mut HashMap<ShardId, Staying>) {
         let placement = self.authority.placement.load();
         let mut ready = Vec::new();
@@ -350,9 +351,9 @@ impl Mover {
         Ok(())
     }
 
-    /// Whether this node may leave a group in which it is still a voter, as far as it knows. Its vote may be
-    /// needed to commit the change of the voters. Nodes are not told when they stop being voters, so the node
-    /// assumes it after a while.
+    /// Returns whether this node may leave a group in which it is still a voter, as far as it knows. Its vote
+    /// may be needed to commit the change of the voters. Nodes are not notified when they stop being voters,
+    /// so the node assumes it after a while.
     fn may_leave(&self, shard: ShardId, status: Option<&GroupStatus>) -> bool {
         let votes = status.is_some_and(|status| status.voters.contains(&self.authority.voter));
         let mut leaving = self.leaving.lock();
@@ -386,7 +387,7 @@ impl Mover {
     }
 }
 
-/// Whether no new samples are expected in the window that begins there.
+/// Returns whether no new samples are expected in the window that starts at `window`.
 fn is_over(window: TimestampMs) -> bool {
     window.0 + WINDOW_MS < clock::unix_ms()
 }

@@ -1,5 +1,5 @@
-//! Starts the moves that the member list requires, a few at a time, and aborts those whose target does not come
-//! back: [`Rebalance`]. Only the leader of the member list does this.
+//! The rebalancer, which starts the moves that the member list requires, a few at a time, and resolves those
+//! whose target does not come back. Only the leader of the member list runs it.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::metadata::raft::GroupId;
 use crate::shards::moves::fence;
 use crate::tasks;
 
-/// Time between two looks.
+/// Interval between rebalancing passes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long the target of a move may be down before the move is aborted.
 const GONE_AFTER: Duration = Duration::from_secs(30);
@@ -37,7 +37,7 @@ pub(crate) async fn run(authority: Authority, started: Instant) {
         let Some(desired) = desired.of(&placement) else { continue };
         for (shard, next) in next_steps(&authority, &placement, desired, is_paused, started) {
             let record = placement.shards[usize::from(shard.0)].clone();
-            // A shard whose group is slow to decide must not hold up the others.
+            // A shard whose group is slow to commit must not delay the others.
             if !busy.lock().insert(shard) {
                 continue;
             }
@@ -50,7 +50,8 @@ pub(crate) async fn run(authority: Authority, started: Instant) {
     }
 }
 
-/// The planned placement. It is computed again only when the member list has changed, because that is expensive.
+/// Cache of the desired placement. It is recomputed only when the member list has changed, because that is
+/// expensive.
 #[derive(Default)]
 struct Desired {
     version: u64,
@@ -58,7 +59,7 @@ struct Desired {
 }
 
 impl Desired {
-    /// `None` when the list asks for the impossible.
+    /// Returns the desired placement, or `None` if the member list has too few nodes.
     fn of(&mut self, placement: &Placement) -> Option<&Placement> {
         if self.version != placement.version {
             *self = Self { version: placement.version, placement: placement.desired().ok() };

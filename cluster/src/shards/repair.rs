@@ -5,8 +5,9 @@
 //! are being written right now. Where they differ, it copies the other node's samples. All nodes do this, and
 //! copying forms a union, so in the end all have the same.
 //!
-//! A node does this soon after its start, because it was away, and soon after it learns that it missed writes
-//! ([`Behind`]). Otherwise it does so only now and then, because digests read all the data that they cover.
+//! A node does this soon after its start, because it was down, and soon after it learns that it missed writes
+//! ([`CatchUpState`]). Otherwise it does so only now and then, because digests read all the data that they
+//! cover.
 //!
 //! Besides the latest windows, each comparison covers those that the other nodes have changed since the last one (`markers.rs`).
 //!
@@ -40,13 +41,13 @@ use crate::shards::transfer::{Progress, Transfers, WindowDigests, Windows, day_o
 
 /// Time between two regular comparisons. Each one reads hours of data on every node.
 const LOOK_EVERY: Duration = Duration::from_secs(15 * 60);
-/// Pause before a failed comparison is repeated; it doubles up to the usual time.
+/// Pause before a failed comparison is repeated. It doubles up to the regular interval.
 const LOOK_SOON: Duration = Duration::from_secs(10);
-/// After a comparison, the next one because of missed writes waits for so many times its duration.
+/// After a comparison, the next one for missed writes waits this many times its duration.
 const REST_FACTOR: u32 = 4;
-/// Pause before another attempt to copy back lost data; it doubles up to the largest.
+/// Initial pause before another attempt to copy back lost data. It doubles up to the maximum.
 const RECOVER_AGAIN_MIN: Duration = Duration::from_secs(1);
-/// Largest such pause.
+/// Maximum pause before another attempt to copy back lost data.
 const RECOVER_AGAIN_MAX: Duration = Duration::from_secs(30);
 /// If replicas differ in a window, they compare slices of it, and copy the time from the first to the last slice
 /// that differs.
@@ -55,19 +56,19 @@ const SLICE_MS: i64 = 300_000;
 const GRACE_MS: i64 = 3_600_000;
 /// How many windows are compared each time, the present one included.
 const WINDOWS: i64 = 13;
-/// How many older ones.
+/// Number of older windows that are compared each time.
 const OLDER_WINDOWS: usize = 12;
-/// How many that are written down.
+/// Number of sealed windows that are compared each time.
 const SEALED_WINDOWS: usize = 1;
 
-/// What a comparison brought.
+/// Statistics of a repair pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Repaired {
     /// Shards compared.
     pub(crate) shards: u64,
     /// Shards that could not be compared with all of their nodes.
     pub(crate) failed: u64,
-    /// Copies of shards that differed, and of which samples were taken.
+    /// Number of replicas that differed, and from which samples were copied.
     pub(crate) taken: u64,
 }
 
@@ -75,19 +76,19 @@ pub(crate) struct Repaired {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Extent {
     All,
-    /// The latest windows, and those of the others whose turn it is.
+    /// The latest windows, and the next older ones in round-robin order.
     Turn,
 }
 
-/// Gives windows their turns.
+/// A round-robin cursor over windows.
 #[derive(Debug, Default)]
 struct Turns {
-    /// The last one that had its turn.
+    /// The last window that was returned.
     last: Option<TimestampMs>,
 }
 
 impl Turns {
-    /// The next of the windows, at most so many.
+    /// Returns the next `count` windows at most, wrapping around.
     fn next(&mut self, windows: &BTreeSet<TimestampMs>, count: usize) -> Vec<TimestampMs> {
         let last = self.last.unwrap_or(TimestampMs(i64::MIN));
         let before = windows.range(..=last);
@@ -98,7 +99,7 @@ impl Turns {
     }
 }
 
-/// The turns of a shard's windows.
+/// The round-robin cursors of one shard.
 #[derive(Debug, Default)]
 struct ShardTurns {
     older: Turns,
@@ -106,7 +107,7 @@ struct ShardTurns {
 }
 
 impl ShardTurns {
-    /// The latest windows that are not in the manifest, and those of the others whose turn it is.
+    /// Returns the latest windows that are not sealed, and the next older and sealed ones.
     fn next(
         &mut self,
         older: BTreeSet<TimestampMs>,
@@ -124,7 +125,7 @@ impl ShardTurns {
     }
 }
 
-/// See the module's description. Cloning shares everything.
+/// Compares this node's shards with the other replicas and copies missing samples. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Repairer {
     authority: Authority,
@@ -143,7 +144,7 @@ impl Repairer {
         Self { markers, ..self }
     }
 
-    /// First copies back what the disk has lost, if anything; then compares again and again, for ever.
+    /// First copies back any data that the disk has lost, and then repairs periodically forever.
     pub(crate) async fn run(self, lost_shards: Arc<LostShards>, behind: Arc<Behind>, data: DataDir) {
         if !lost_shards.shards().is_empty() {
             self.recover(&lost_shards).await;
@@ -276,8 +277,8 @@ impl Repairer {
         repaired
     }
 
-    /// Copies what this node misses of a shard, and adds windows that are the same on all nodes to the manifest.
-    /// Adds to `taken` the number of nodes that samples were copied from.
+    /// Copies the samples that this node lacks of a shard, and adds windows that are the same on all nodes to
+    /// the manifest. Adds to `copied` the number of nodes that samples were copied from.
     async fn repair(
         &self,
         shard: ShardId,
@@ -296,7 +297,7 @@ impl Repairer {
                 let since = self.markers.get(shard, node);
                 let theirs =
                     self.transfers.remote_windows((shard, record.epoch), node, since.unwrap_or(0)).await;
-                // A node that does not answer is reported when it is compared with.
+                // A node that does not respond is reported later, by the comparison.
                 let Ok(theirs) = theirs else { continue };
                 older.extend(theirs.all);
                 starts.extend(theirs.changed.into_iter().filter(|start| since.is_some() && *start < until));
@@ -338,7 +339,7 @@ impl Repairer {
         Ok(())
     }
 
-    /// Adds those of the windows that are over to the manifest: all nodes have these digests.
+    /// Adds the finished windows among `same`, on which all nodes agree, to the manifest.
     async fn seal(&self, shard: ShardId, epoch: Epoch, same: WindowDigests) -> anyhow::Result<()> {
         let over = self.clock.now_ms() - WINDOW_MS - GRACE_MS;
         for (window, digest) in same.range(..TimestampMs(over)) {
@@ -354,7 +355,7 @@ pub(crate) fn latest_windows(until: TimestampMs) -> Vec<TimestampMs> {
     (0..WINDOWS).rev().map(|back| TimestampMs(last - back * WINDOW_MS)).collect()
 }
 
-/// What a comparison with another node has shown.
+/// The result of a comparison with another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Difference {
     /// Whether samples were copied from that node.
@@ -372,7 +373,7 @@ pub(crate) struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Digests what is here.
+    /// Computes the digests of the local copy.
     pub(crate) async fn new(
         transfers: &'a Transfers,
         shard: (ShardId, Epoch),
@@ -408,7 +409,7 @@ impl<'a> Comparison<'a> {
         Ok(compared)
     }
 
-    /// The time span in which the samples of these windows differ.
+    /// Returns the time range in which the samples of these windows differ.
     async fn differing_times(&self, node: &NodeId, windows: &Windows) -> anyhow::Result<Range<i64>> {
         let slices = Windows { slice_ms: SLICE_MS, ..windows.clone() };
         let theirs = self.transfers.remote_digests(self.shard, node, &slices).await;

@@ -6,8 +6,8 @@
 //! pull compares windows and skips those that are the same on both sides. Storing the same samples twice changes
 //! nothing.
 //!
-//! This module does not decide what is copied from where. It refuses what the source's fence refuses, and says
-//! why.
+//! This module does not decide what is copied from where. It reports the rejections of the source's fence to
+//! its caller.
 
 mod digests;
 pub(crate) mod pace;
@@ -44,15 +44,15 @@ pub(crate) use digests::{
 const IMPORT_SAMPLES: usize = 2 << 20;
 /// Frames that may wait for the importer before the stream pauses.
 const FRAMES_WAITING_MAX: usize = 4;
-/// A pull gives up after so many attempts in a row without any data.
+/// A pull gives up after this many consecutive attempts without any data.
 const ATTEMPTS_MAX: u32 = 8;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How long the source may take for one frame: its snapshot may wait for a flush or for the last steps of a
-/// merge.
+/// compaction.
 const FRAME_LIMIT: Duration = Duration::from_secs(60);
 
-/// Takes shards from other nodes.
+/// Pulls shards from other nodes.
 pub(crate) struct Transfers {
     peers: Arc<NodePeers>,
     pace: Pace,
@@ -61,7 +61,7 @@ pub(crate) struct Transfers {
     retries: Counter,
 }
 
-/// How far a pull has come.
+/// The progress of a pull.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     /// Bytes of frames received.
@@ -72,20 +72,20 @@ pub(crate) struct Progress {
     pub(crate) samples: u64,
     /// Windows of the source whose samples have all arrived.
     pub(crate) windows_done: usize,
-    /// Windows of the source; 0 before it has answered.
+    /// Number of windows on the source, or 0 before it has responded.
     pub(crate) windows_total: usize,
 }
 
 /// The result of a pull: everything that the source had is durable here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pulled {
-    /// As at the end.
+    /// The final progress.
     pub(crate) progress: Progress,
     /// Series that this node did not have.
     pub(crate) new_series: u64,
 }
 
-/// Why a shard was not copied, or not as a whole. The samples that have arrived stay.
+/// Error for a shard that was not copied completely. The samples that have arrived stay.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TransferError {
     /// The shard has a newer record: learn that first.
@@ -94,47 +94,47 @@ pub(crate) enum TransferError {
     /// The source must learn the shard's record first.
     #[error("the source holds an older record of the shard")]
     Behind,
-    /// Start again with the current record of this node.
+    /// This node's record has changed. The caller must start again with the current one.
     #[error("this node has another record of the shard by now")]
     Changed,
-    /// Take it from another node.
+    /// The source does not hold the shard. Another node may.
     #[error("the source does not hold the shard")]
     NotOwner,
-    /// Take it from another node.
+    /// The source cannot send the shard. Another node may.
     #[error("the source cannot send the shard: {0}")]
     Source(String),
-    /// Try again later, or take it from another node.
+    /// The connection kept failing. The caller can retry later, or use another node.
     #[error("gave up after {attempts} attempts in a row without any data: {last}")]
     Broken {
-        /// How many.
+        /// Number of attempts.
         attempts: u32,
-        /// Why the last one failed.
+        /// The error of the last attempt.
         last: String,
     },
-    /// This node's storage does not take it.
+    /// This node's storage failed to import the data.
     #[error("cannot store the data that the source sent")]
     Storage(#[from] StorageError),
-    /// Somebody did not want it any more.
+    /// The caller cancelled the pull.
     #[error("cancelled")]
     Cancelled,
 }
 
-/// What the importer is told.
+/// A message to the importer thread.
 enum Work {
     Samples(ExportChunk),
     Notes(ExportedNotes),
-    /// All has come.
+    /// All data has arrived.
     Finish,
 }
 
 /// Why a stream ended early.
 #[derive(Debug)]
 enum Ended {
-    /// Another one may do better.
+    /// A new stream may succeed.
     Broken(String),
-    /// No other one would.
+    /// A new stream would fail as well.
     Final(TransferError),
-    /// The importer has ended, and will say why.
+    /// The importer has stopped, and returns its own error.
     Importer,
 }
 
@@ -168,7 +168,7 @@ impl From<ShardRefusal> for TransferError {
 }
 
 impl Transfers {
-    /// `moves_rate` is for all pulls together.
+    /// Creates the client. `moves_rate` limits all pulls together.
     pub(crate) fn new(peers: Arc<NodePeers>, moves_rate: MovesRate, registry: &mut Registry) -> Self {
         let transfers = Self {
             peers,
@@ -190,15 +190,17 @@ impl Transfers {
         transfers
     }
 
-    /// Copies all that `source` has of the shard. The source must hold exactly this epoch of the record and fill
-    /// a slot; this node must hold the same epoch, and have done the same deletions until the end. If this
-    /// returns without an error, the data is durable and visible here. After any return, nothing more is stored.
+    /// Copies all of `source`'s data for the shard. The source must hold exactly this epoch of the record and
+    /// fill a slot. This node must hold the same epoch, and have applied the same deletions until the end. If
+    /// this returns without an error, the data is durable and visible here. After any return, nothing more is
+    /// stored.
     ///
-    /// If this node already has data of the shard, for example from an attempt before a crash, only the windows
-    /// that differ are fetched.
+    /// If this node already has data of the shard, for example from an attempt before a crash, only the
+    /// windows that differ are fetched.
     ///
     /// # Errors
-    /// What to do about each says [`TransferError`].
+    ///
+    /// See [`TransferError`], whose variants say how to proceed.
     pub(crate) async fn pull_shard(
         &self,
         (shard, epoch): (ShardId, Epoch),
@@ -215,7 +217,7 @@ impl Transfers {
         self.pull((shard, epoch), source, extent, progress, cancel).await
     }
 
-    /// The windows to be fetched from a source; none: all.
+    /// Returns the windows to fetch from a source. An empty list means all.
     async fn missing_windows(
         &self,
         (shard, epoch): (ShardId, Epoch),
@@ -271,12 +273,12 @@ impl Transfers {
             received = pull.receive_all() => received,
             () = cancelled(cancel) => Err(Ended::Final(TransferError::Cancelled)),
         };
-        // The importer ends when nothing can come any more.
+        // The importer stops once its channel is closed.
         drop(pull);
         let imported = import.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
         match received {
             Err(Ended::Final(error)) => Err(error),
-            // It is not told that the data is complete, so it ends with an error of its own.
+            // The importer did not receive the final message, so it fails with its own error.
             Err(Ended::Importer | Ended::Broken(_)) | Ok(()) => {
                 Ok(Pulled { progress: *progress.borrow(), new_series: imported? })
             }
@@ -291,18 +293,18 @@ async fn cancelled(mut cancel: watch::Receiver<bool>) {
     }
 }
 
-/// How much is pulled.
+/// The part of a shard that a pull requests.
 #[derive(Debug)]
 struct Extent {
-    /// First milliseconds of the requested windows; none: all.
+    /// Start timestamps of the requested windows. An empty list means all.
     windows: Vec<TimestampMs>,
-    /// Samples of other times are not wanted.
+    /// If set, only samples in this time range are requested.
     times: Option<Range<i64>>,
     /// Whether the source must have everything that it ever acknowledged.
     whole: bool,
 }
 
-/// One pull.
+/// The state of one pull.
 struct Pull<'a> {
     transfers: &'a Transfers,
     shard: ShardId,
@@ -310,13 +312,13 @@ struct Pull<'a> {
     source: &'a NodeId,
     progress: &'a watch::Sender<Progress>,
     work: mpsc::Sender<Work>,
-    /// Behind the last frame that came.
+    /// The position after the last frame received.
     cursor: Option<ExportCursor>,
     extent: Extent,
 }
 
 impl Pull<'_> {
-    /// Reads stream after stream until all has come.
+    /// Opens one stream after another until all data has arrived.
     async fn receive_all(&mut self) -> Result<(), Ended> {
         let (mut attempts, mut received) = (0, 0);
         loop {
@@ -432,7 +434,7 @@ impl Pull<'_> {
         Ok(())
     }
 
-    /// Gives the importer its work.
+    /// Sends a task to the importer, and counts its bytes.
     async fn hand_over(&self, work: Work, size: usize) -> Result<(), Ended> {
         self.work.send(work).await.map_err(|_| Ended::Importer)?;
         self.transfers.received_bytes.inc_by(size as u64);
@@ -459,8 +461,7 @@ fn samples_of(chunk: &ExportChunk) -> u64 {
     chunk.series.iter().map(|series| series.columns.len() as u64).sum()
 }
 
-/// Imports the frames that arrive until it is told that they are complete. Returns the number of new series.
-/// Blocks.
+/// Imports the frames that arrive, until the final message. Returns the number of new series. Blocks.
 fn import(
     engine: &Engine,
     (shard, deleted_through): (ShardId, u64),

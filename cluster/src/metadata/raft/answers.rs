@@ -1,4 +1,4 @@
-//! What a node answers the other voters of its groups.
+//! Handlers for Raft messages and forwarded proposals from other nodes.
 
 use openraft::Snapshot;
 use saturn_proto::peer;
@@ -12,9 +12,10 @@ use super::types::{GroupId, ProposeError};
 use crate::peers::wire;
 
 impl Groups {
-    /// Answers another voter of a group, and joins the group if this node is not in it yet. `founding`: whether
-    /// the group may not exist yet. Otherwise only nodes in the group may vote: a node that left is still a voter
-    /// for nodes that miss the decision to remove it, and it must not help one of these to lead.
+    /// Handles a Raft message from another voter, and joins the group if this node is not in it yet.
+    /// `bootstrap_phase` says whether the group may not exist yet. Otherwise only nodes in the group may
+    /// vote: a node that left is still a voter for nodes that missed its removal, and it must not help one of
+    /// these to lead.
     pub(crate) async fn answer(
         &self,
         request: &peer::RaftRequest,

@@ -1,5 +1,5 @@
-//! openraft's types and the messages of `proto/schema/meta.proto`, each as the other. Only this file knows both, so a
-//! change of openraft does not change the format (`format.rs`).
+//! Converts openraft's types to and from the messages of `proto/schema/meta.proto`. Only this module knows
+//! both, so a change of openraft does not change the format (`format.rs`).
 
 mod keys;
 mod meta;

@@ -1,9 +1,10 @@
-//! The bytes that the groups store and send. Only this file knows both openraft's types and the messages of
-//! `proto/schema/meta.proto`, so a change of openraft does not change the format.
+//! The byte format in which the Raft groups store and send their data. It is independent of openraft's types,
+//! which `codec.rs` converts to the messages of `proto/schema/meta.proto`.
 //!
-//! The cluster uses one level of this format. At level 0 the bytes are those of the first versions of Saturn:
-//! openraft's and Saturn's own types in postcard, to which no field can be added. From level 1 on, bytes begin
-//! with [`MARK`] and the number of the format. The levels after it only add commands (`membership/levels.rs`).
+//! The cluster uses one metadata version at a time. Version 0 is the format of the first releases of Saturn:
+//! openraft's and Saturn's own types in postcard, to which no field can be added. From version 1 on, the
+//! bytes begin with [`MAGIC`] and the number of the format. Later versions only add commands
+//! (`membership/metadata_version.rs`).
 
 use prost::Message;
 use saturn_proto::WireError;
@@ -12,15 +13,15 @@ use serde::de::DeserializeOwned;
 
 use crate::membership::levels::Spoken;
 
-/// No bytes of level 0 begin with this. They begin with a small number or with a term, and the term would have to
-/// be 2^28 or more: an election every second for eight years.
+/// No bytes of version 0 begin with this. They begin with a small number or with a term, and the term would
+/// have to be 2^28 or more: an election every second for eight years.
 pub(super) const MARK: [u8; 4] = [0xff; 4];
-/// The format from level 1 on: a message of `meta.proto`.
+/// The format from version 1 on: a message of `meta.proto`.
 const PROTOBUF: u8 = 1;
 
 pub(super) type Result<T> = std::result::Result<T, WireError>;
 
-/// Something with a message of its own.
+/// A type that converts to and from a protobuf message.
 pub(super) trait Coded: Serialize + DeserializeOwned {
     type Message: Message + Default;
 

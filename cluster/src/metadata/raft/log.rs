@@ -1,4 +1,4 @@
-//! The log of one group, as rows of the database that all groups share.
+//! openraft's log storage for one group, on top of the database that all groups share.
 #![expect(clippy::result_large_err, reason = "the errors are openraft's, whose traits ask for them")]
 
 use std::fmt::Debug;
@@ -13,12 +13,12 @@ use super::format::{self, Coded, encode};
 use super::types::{GroupId, Types, Voter};
 use crate::membership::levels::Spoken;
 
-/// Row of the vote.
+/// Key of the vote.
 pub(super) const VOTE: u8 = 0;
-/// Row of the last entry that was purged.
+/// Key of the id of the last purged entry.
 pub(super) const PURGED: u8 = 1;
 
-/// See the module's description. Cloning shares everything.
+/// The Raft log of one group. Clones share the database.
 #[derive(Clone)]
 pub(super) struct Log {
     group: GroupId,

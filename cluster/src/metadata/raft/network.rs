@@ -30,16 +30,16 @@ use crate::peers::wire;
 
 /// How long a node may take to make a record durable.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for all records, including the deletions that they bring.
+/// How long a node may take to make all records durable, including their deletions.
 const PUSH_ALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a proposal may take on another node; longer than it may take there.
+/// Timeout of a forwarded proposal. It is longer than the timeout on the leader.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long a question may take.
+/// Timeout of a service request.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pauses between attempts to reach a voter that does not answer; the last one repeats.
+/// Pauses between attempts to reach an unresponsive voter. The last one repeats.
 const BACKOFF_MS: [u64; 4] = [200, 500, 1000, 3000];
 
-/// How this node calls others about metadata. Cloning shares everything.
+/// The client for metadata calls to other nodes. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Control {
     cluster: ClusterId,
@@ -65,17 +65,17 @@ impl Control {
         self.longer_logs.lock().remove(&group)
     }
 
-    /// The level of metadata that all members speak.
+    /// Returns the metadata version that all members support.
     pub(crate) fn spoken(&self) -> &Spoken {
         &self.spoken
     }
 
-    /// What gossip knows.
+    /// Returns a receiver of the gossip view.
     pub(crate) fn view(&self) -> watch::Receiver<View> {
         self.view.clone()
     }
 
-    /// What gossip knows about a voter.
+    /// Returns a voter's gossip state.
     pub(crate) fn find(&self, voter: Voter) -> Option<MemberState> {
         self.view.borrow().members.iter().find(|state| Voter::from(state.member.generation) == voter).cloned()
     }
@@ -84,7 +84,7 @@ impl Control {
         bytes::Bytes::copy_from_slice(self.cluster.0.as_bytes())
     }
 
-    /// A client for a node that is there.
+    /// Returns a client for a node that is not down.
     pub(crate) fn client(&self, node: &NodeId) -> Result<Client, String> {
         let view = self.view.borrow();
         let state = view.member(node).ok_or_else(|| format!("gossip has not reported {node} yet"))?;
@@ -149,7 +149,7 @@ impl Control {
         }
     }
 
-    /// Asks a node about what it knows, or, with a shard, about what it knows as the leader of its group.
+    /// Sends a service request to a node. With `shard`, the node must be the leader of that shard's group.
     pub(crate) async fn ask(
         &self,
         node: &NodeId,
@@ -200,9 +200,9 @@ impl Control {
     }
 }
 
-/// Why a voter did not answer.
+/// The reason why a call to a voter failed.
 enum CallError {
-    /// It is not there.
+    /// The voter is down or unknown.
     Absent(String),
     Failed(String),
 }
@@ -237,14 +237,14 @@ impl RaftNetworkFactory<Types> for Factory {
     }
 }
 
-/// Whether a group may not exist yet, as far as this node knows.
+/// Whether a Raft group may still need to be created, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Founding {
     Possible,
     Over,
 }
 
-/// One voter, as another one of its group sees it.
+/// The client for Raft messages to one voter of a group.
 pub(super) struct VoterClient {
     group: GroupId,
     target: Voter,

@@ -18,11 +18,11 @@ use super::types::{GroupId, Voter};
 use crate::clock;
 use crate::membership::levels::{LEVEL, Spoken};
 
-/// The row of each shard's group that names the cluster from which this one was recovered.
+/// The shard store key that holds the id of the cluster from which this one was recovered.
 pub(crate) const FORMER_CLUSTER_ROW: &str = "archive/recovered-from";
 
-/// Writes a new log at `new` with the groups that this node restarts, each with its state and rows from the log at `old`. The other nodes
-/// join these groups with empty logs and receive snapshots.
+/// Writes a new log at `new` with the groups that this node restarts, each with its state and shard store
+/// from the log at `old`. The other nodes join these groups with empty logs and receive snapshots.
 pub(crate) async fn reseed(
     (old, new): (&Path, &Path),
     (me, voter): (&NodeId, Voter),

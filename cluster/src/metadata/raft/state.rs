@@ -1,8 +1,9 @@
-//! What the entries of a group's log add up to.
+//! openraft's state machine for one group, which applies committed commands to the metadata.
 //!
-//! The metadata is small. Every batch of applied entries writes it as a whole, without a sync: the entries are in
-//! the log, and the log is purged only behind a state that was stored before. A shard's group also holds rows, of which
-//! only the changed ones are written. They are not kept in memory. A snapshot has both.
+//! The metadata is small. Every batch of applied entries writes it as a whole, without a sync: the entries
+//! are in the log, and the log is purged only behind a state that was stored before. A shard's group also
+//! holds the shard store, of which only the changed entries are written. They are not kept in memory. A
+//! snapshot has both.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use super::types::{Applied, Changes, GroupId, MetaCommand, Row, RowsCommand, Typ
 use crate::membership::levels::Spoken;
 use crate::steps;
 
-/// Row of the state.
+/// Key of the stored state.
 pub(super) const STATE: u8 = 2;
 
 type Failure = StorageError<Voter>;
@@ -66,18 +67,18 @@ impl GroupState {
     }
 }
 
-/// What is stored of a group's state.
+/// The stored state of a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Saved {
     pub(super) applied: Option<LogId<Voter>>,
     pub(super) membership: Membership,
     pub(super) state: GroupState,
-    /// In snapshots only.
+    /// The shard store's entries, in snapshots only.
     #[serde(skip)]
     pub(super) rows: Vec<Row>,
 }
 
-/// See the module's description. Cloning shares everything.
+/// The state machine of one group. Clones share their state.
 #[derive(Clone)]
 pub(super) struct StateMachine {
     group: GroupId,
@@ -89,7 +90,7 @@ pub(super) struct StateMachine {
 }
 
 impl StateMachine {
-    /// The state as it was written last, shared with the caller.
+    /// Loads the last stored state, and also returns a shared handle to it.
     pub(super) fn open(
         (group, me): (GroupId, Voter),
         log: Arc<GroupLog>,
@@ -115,8 +116,8 @@ impl StateMachine {
         Ok((machine, saved))
     }
 
-    /// The step of a move that an entry commits, for tests on its leader: it is committed, but no other node
-    /// knows yet.
+    /// Triggers the failpoint for the move step that an entry commits. It fires on the leader, before any
+    /// other node knows of the commit.
     fn pass(&self, entry: &Entry<Types>) {
         match &entry.payload {
             _ if entry.log_id.leader_id.node_id != self.me => {}
@@ -130,13 +131,13 @@ impl StateMachine {
         }
     }
 
-    /// From now on this node writes the level that the member list gives.
+    /// Raises the metadata version that this node writes to the one in the member list.
     fn learn_to_speak(&self) {
         let level = self.saved.read().state.cluster().map_or(0, |meta| meta.speaks);
         self.spoken.raise(level);
     }
 
-    /// Writes the metadata, together with changes of rows.
+    /// Writes the metadata, together with changes of the shard store.
     async fn save(&self, mut changes: Vec<Change>, durable: Durable) -> Result<(), Failure> {
         self.learn_to_speak();
         changes.push(Change::Value(STATE, encode(&*self.saved.read(), &self.spoken)));
@@ -144,7 +145,7 @@ impl StateMachine {
         written.map_err(|e| StorageIOError::write_state_machine(&e).into())
     }
 
-    /// The place in the log and the voters of the present state.
+    /// Returns the log position and the voters of the current state.
     fn snapshot_meta(&self) -> SnapshotMeta<Voter, openraft::EmptyNode> {
         let saved = self.saved.read();
         let index = saved.applied.as_ref().map_or(0, |id| id.index);
@@ -156,7 +157,8 @@ impl StateMachine {
     }
 }
 
-/// The changes of a command, if it is of the term of its entry.
+/// Adds a command's shard store changes to `changes`, unless the command is from another term than its log
+/// entry.
 fn changed_rows(command: RowsCommand, term: u64, changes: &mut Vec<Change>) -> Applied {
     if command.term != term {
         let refusal = Some("another node has led the Raft group meanwhile".to_owned());
@@ -246,8 +248,8 @@ impl RaftStateMachine<Types> for StateMachine {
 }
 
 impl RaftSnapshotBuilder<Types> for StateMachine {
-    /// Only says how far the stored state has come: openraft purges the log up to there, and takes what it sends from
-    /// [`RaftStateMachine::get_current_snapshot`].
+    /// Only reports how far the stored state has come: openraft purges the log up to there, and takes the
+    /// snapshot that it sends from [`RaftStateMachine::get_current_snapshot`].
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, Failure> {
         Ok(Snapshot { meta: self.snapshot_meta(), snapshot: Box::default() })
     }

@@ -1,4 +1,4 @@
-//! What groups and their members are called, and what is proposed to them.
+//! Identifiers, commands and errors of the Raft groups.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -71,58 +71,59 @@ impl fmt::Display for GroupId {
     }
 }
 
-/// What is proposed to a group.
+/// A command that is proposed to a group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum MetaCommand {
-    /// To group 0.
+    /// A command for group 0.
     Cluster(ClusterCommand),
-    /// To a shard's.
+    /// A command for a shard's metadata.
     Shard(ShardCommand),
-    /// To a shard's, by its leader.
+    /// A write to a shard's store, from its leader.
     Rows(RowsCommand),
 }
 
-/// Changes of rows, which take effect together.
+/// An atomic batch of writes to a shard store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RowsCommand {
-    /// The term in which a leader wants them. In another term they have no effect: somebody else may have led meanwhile.
+    /// The term of the proposing leader. In any other term the command has no effect, because another node
+    /// may have led meanwhile.
     pub(crate) term: u64,
     pub(crate) rows: Vec<Row>,
 }
 
-/// A row of a group's state; without a value it is to be removed.
+/// An entry of a shard store, or the removal of one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
-    /// What identifies it.
+    /// The key.
     pub key: Vec<u8>,
-    /// What it holds.
+    /// The value. `None` removes the entry.
     pub value: Option<Vec<u8>>,
 }
 
 /// The result of a command, which is the same on every replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Applied {
-    /// Why it changed nothing.
+    /// The reason, if the command was rejected.
     pub(crate) refusal: Option<String>,
     /// The shard's record, once it is applied to a shard's group.
     pub(crate) record: Option<ShardRecord>,
 }
 
-/// Why a command is not known to be applied.
+/// Error for a command that is not known to be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProposeError {
     /// The command contradicts the state. Trying again will not help.
     #[error("{0}")]
     Refused(String),
-    /// Another node leads, if it is known which.
+    /// Another node is the leader. Its id is included if it is known.
     #[error("another node leads the Raft group")]
     NotLeader(Option<NodeId>),
-    /// There was no majority or no answer: the command may or may not be applied.
+    /// There was no majority or no response. The command may or may not be applied.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// Groups whose state has changed since the last look.
+/// The groups whose state has changed since they were last taken.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     groups: Mutex<BTreeSet<GroupId>>,
@@ -135,7 +136,7 @@ impl Changes {
         self.wake.notify_one();
     }
 
-    /// Waits until there are some, and takes them.
+    /// Waits until at least one group has changed, and takes all of them.
     pub(crate) async fn take(&self) -> BTreeSet<GroupId> {
         loop {
             let taken = std::mem::take(&mut *self.groups.lock());

@@ -12,18 +12,18 @@ use crate::peers::wire;
 
 const DAY_MS: i64 = 12 * WINDOW_MS;
 
-/// By first millisecond of a day.
+/// Day digests by the start timestamp of the day.
 pub(crate) type DayDigests = BTreeMap<TimestampMs, DayDigest>;
 
-/// By first millisecond of a window: the SHA-256 of the digest of its samples. Windows without samples are left out.
+/// The SHA-256 of each window's sample digest, by start timestamp. Windows without samples are omitted.
 pub(crate) type WindowDigests = BTreeMap<TimestampMs, [u8; 32]>;
 
-/// What another node reports about its copy of a shard.
+/// Another node's digests of its copy of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RemoteDigests {
     pub(crate) windows: WindowDigests,
     pub(crate) days: DayDigests,
-    /// Whether it may miss data that it had acknowledged.
+    /// Whether the node may lack data that it had acknowledged.
     pub(crate) is_lacking: bool,
 }
 
@@ -46,20 +46,20 @@ impl RemoteDigests {
 /// The windows that another node has of a shard.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RemoteWindows {
-    /// Those that may have samples on disk.
+    /// The windows that may have samples on disk.
     pub(crate) all: Vec<TimestampMs>,
-    /// Those that may have got samples since the marker of the request.
+    /// The windows that may have received samples since the marker of the request.
     pub(crate) changed: Vec<TimestampMs>,
     /// The marker for the next request.
     pub(crate) marker: u64,
 }
 
-/// Of which samples digests are taken.
+/// Selects the samples of a shard that digests cover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Windows {
-    /// First milliseconds of the windows; none: all that have samples.
+    /// Start timestamps of the windows. An empty list means all that have samples.
     pub(crate) starts: Vec<TimestampMs>,
-    /// Samples from here on do not count.
+    /// Samples from this timestamp on are excluded.
     pub(crate) until: TimestampMs,
     /// Length of the parts of a window that get a digest each; usually the whole window.
     pub(crate) slice_ms: i64,
@@ -81,13 +81,13 @@ impl Windows {
         Self { starts: Vec::new(), until, slice_ms: WINDOW_MS, settled: false, days: Vec::new() }
     }
 
-    /// No samples by windows, but the digests of some days.
+    /// Selects only the digests of these days, and no windows.
     pub(crate) fn only_days(days: Vec<TimestampMs>) -> Self {
         let first = days.first().copied().unwrap_or(TimestampMs(0));
         Self { starts: vec![first], days, ..Self::until(first) }
     }
 
-    /// The same with the days among the windows that an engine has downsampled.
+    /// Returns a copy that also selects the downsampled days among the selected windows.
     pub(super) fn with_downsampled_days(&self, engine: &Engine, shard: ShardId) -> Self {
         let touched: BTreeSet<TimestampMs> = self.starts.iter().copied().map(day_of).collect();
         let is_touched =

@@ -1,7 +1,7 @@
-//! Limits the rate of incoming shards with a bucket of bytes that fills steadily.
+//! Rate limit for incoming shard transfers, as a token bucket of bytes.
 //!
-//! A transfer that took bytes waits until the bucket has refilled, and reads nothing meanwhile; the flow control
-//! of the stream then stops its sender. All transfers of a node share one bucket.
+//! A transfer that has received bytes waits until the bucket has refilled, and reads nothing meanwhile. The
+//! flow control of the stream then pauses the source. All transfers of a node share one bucket.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Capacity of the bucket, in time: an idle node receives at full speed for so long.
+/// Capacity of the bucket, as a duration: an idle node receives at full speed for this long.
 const BURST: Duration = Duration::from_millis(200);
 
 /// Bytes per second of all incoming shards together. Clones share it.
@@ -18,29 +18,29 @@ const BURST: Duration = Duration::from_millis(200);
 pub struct MovesRate(Arc<AtomicU64>);
 
 impl MovesRate {
-    /// `None`: no limit.
+    /// Creates a rate. `None` means no limit.
     pub fn new(bytes_per_second: Option<NonZeroU64>) -> Self {
         let rate = Self::default();
         rate.set(bytes_per_second);
         rate
     }
 
-    /// From now on.
+    /// Changes the rate. `None` means no limit.
     pub fn set(&self, bytes_per_second: Option<NonZeroU64>) {
         self.0.store(bytes_per_second.map_or(0, NonZeroU64::get), Ordering::Relaxed);
     }
 
-    /// The rate now; `None`: no limit.
+    /// Returns the current rate, or `None` if there is no limit.
     pub fn get(&self) -> Option<NonZeroU64> {
         NonZeroU64::new(self.0.load(Ordering::Relaxed))
     }
 }
 
-/// The bucket.
+/// The token bucket that all transfers share.
 #[derive(Debug)]
 pub(crate) struct Pace {
     rate: MovesRate,
-    /// When all that was taken is made up for.
+    /// The time at which the bucket is full again.
     even_at: Mutex<Option<Instant>>,
 }
 
@@ -49,7 +49,7 @@ impl Pace {
         Self { rate, even_at: Mutex::new(None) }
     }
 
-    /// Bytes have come. Waits until more may come.
+    /// Consumes received bytes, and waits until more may be received.
     pub(super) async fn took(&self, bytes: usize) {
         let wait = self.wait(Instant::now(), bytes);
         if !wait.is_zero() {
@@ -57,7 +57,7 @@ impl Pace {
         }
     }
 
-    /// Takes bytes out at `now`. How long to wait for more.
+    /// Consumes bytes at `now`, and returns how long to wait.
     fn wait(&self, now: Instant, bytes: usize) -> Duration {
         let Some(rate) = self.rate.get() else { return Duration::ZERO };
         let cost = Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
@@ -83,7 +83,7 @@ mod tests {
         // 100 rounds of 6,000 bytes at 1,000 bytes a second, less what an idle bucket holds.
         let took = (now - start).as_secs_f64();
         assert!((599.7..=600.0).contains(&took), "{took} s");
-        // Idle time fills the bucket once, not for ever.
+        // Idle time fills the bucket only up to its capacity.
         now += Duration::from_secs(60);
         assert_eq!(pace.wait(now, 200), Duration::ZERO);
         assert_eq!(pace.wait(now, 100), Duration::from_millis(100));

@@ -1,4 +1,4 @@
-//! The sending side: streams a shard in frames, and computes its digests.
+//! The sending side of shard transfers: streams a shard in frames, and computes its digests.
 //!
 //! The receiver must be sure that writes of older epochs are over. So the shard is sent only while this node's
 //! stored record has exactly the requested epoch and names this node in a slot. That is checked before the
@@ -31,20 +31,20 @@ const FRAMES_WAITING_MAX: usize = 2;
 /// Memory of a stream: the frame in progress and those that wait.
 const STREAM_BYTES: usize = 8 << 20;
 
-/// The answer to a `StreamShard` call.
+/// The response stream of a `StreamShard` call.
 pub(crate) type FrameStream = ReceiverStream<Result<peer::ShardFrame, Status>>;
 
-/// The streams of this node.
+/// Serves shard streams and digests, within limits of concurrency and memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Streams {
     places: Arc<Semaphore>,
     memory: Memory,
 }
 
-/// A stream's place and memory, until it ends.
+/// A stream's concurrency permit and memory reservation.
 type Permit = (OwnedSemaphorePermit, TakenMemory);
 
-/// What is asked for.
+/// A validated request for a shard stream.
 #[derive(Clone, Debug)]
 pub(crate) struct StreamRequest {
     shard: ShardId,
@@ -53,9 +53,9 @@ pub(crate) struct StreamRequest {
     chunk_bytes: usize,
     /// Whether this node must have everything that it ever acknowledged.
     whole: bool,
-    /// First milliseconds of the requested windows; none: all.
+    /// Start timestamps of the requested windows. An empty list means all.
     starts: Vec<TimestampMs>,
-    /// Samples of other times are not wanted.
+    /// Only samples in this time range are sent.
     times: RangeInclusive<i64>,
 }
 
@@ -153,7 +153,7 @@ impl Streams {
 /// Why a stream ended early.
 enum Stopped {
     Refused(ShardRefusal),
-    /// Nobody takes the frames any more.
+    /// The receiver has disconnected.
     Gone,
 }
 
@@ -242,7 +242,7 @@ fn bounded(bytes: Vec<u8>) -> Result<Vec<u8>, Stopped> {
     Err(Stopped::Refused(ShardRefusal::Failed(text)))
 }
 
-/// What replicas compare of a window's digest.
+/// Returns the hash of a window's digest, which replicas compare.
 fn hash_of(digest: &[u64; 256]) -> [u8; 32] {
     digest.iter().fold(Sha256::new(), |hash, sum| hash.chain_update(sum.to_le_bytes())).finalize().into()
 }
@@ -260,7 +260,8 @@ pub(super) fn digests(
     let mut all = windows.starts.clone();
     if all.is_empty() {
         all = engine.snapshot(shard).windows();
-        // Queries look back a little further than there are samples, and want to know that there are none.
+        // Also digest the window before the first sample. Queries look back that far, and need to know that
+        // it is empty.
         all.splice(..0, all.first().map(|first| TimestampMs(first.0 - WINDOW_MS)));
     }
     let mut digests = WindowDigests::new();

@@ -1,4 +1,4 @@
-//! Two engines behind two servers on loopback, and what lies between them breaking.
+//! Tests of shard transfers between two engines on loopback, with connections that break.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
@@ -46,7 +46,7 @@ fn node_id(name: &str) -> NodeId {
     NodeId::new(name).expect("valid")
 }
 
-/// Three members, of which `a` and `b` are here.
+/// Returns a placement of three members, of which `a` and `b` run in the test.
 fn placement() -> Placement {
     let member = |name: &str| {
         PlacementMember::new(node_id(name), Generation(Uuid::nil()), Zone::new(name).expect("valid"))
@@ -120,7 +120,8 @@ async fn serving(replica: Replica, dir: &Path) -> Stage {
     Stage::Serving(Arc::new(Serving { authority, doors: Doors { coordinator, replica }, mover }))
 }
 
-/// Passes bytes on to `to`; each connection breaks after so many bytes from there, the last number for all others.
+/// Starts a proxy to `to`. Its n-th connection breaks after `after[n]` response bytes, and the last number
+/// applies to all further connections.
 async fn breaking(to: SocketAddr, after: [usize; 4]) -> (SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
     let address = listener.local_addr().expect("bound");
@@ -172,7 +173,7 @@ fn member(address: SocketAddr) -> Member {
     }
 }
 
-/// What takes shards as `b`, and reaches `a` at this address.
+/// Returns the transfer client of `b`, which reaches `a` at `source`.
 fn transfers(replica: &Replica, source: SocketAddr, bytes_per_second: Option<u64>) -> Transfers {
     let member = member(source);
     let (liveness, since) = (Liveness::Alive, Duration::ZERO);
@@ -275,14 +276,14 @@ async fn two(windows: i64) -> Two {
     Two { _dir: dir, a, b, address }
 }
 
-/// Pulls with the epoch that all know.
+/// Pulls the shard under the first epoch, which all nodes have.
 async fn pull(transfers: &Transfers) -> Result<Pulled, TransferError> {
     let progress = watch::Sender::new(Progress::default());
     let (_keep, cancel) = watch::channel(false);
     transfers.pull_shard((SHARD, Epoch::FIRST), &node_id("a"), &progress, cancel).await
 }
 
-/// A node that loses a shard deletes its copy: what it has given of a long read until then is not all.
+/// A node that loses a shard deletes its copy, so a long read that overlaps the change may be incomplete.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_during_which_the_record_changes_does_not_count() {
     use std::ops::ControlFlow;
@@ -335,7 +336,8 @@ async fn a_shard_comes_over_whole_though_connections_break() {
         .windows;
     assert_eq!((local.len(), differing_windows(&local, &remote)), (6, vec![]));
 
-    // What is there does not come once more, but for the window that brings exemplars; what differs is found.
+    // Matching windows are not sent again, except for the one that carries exemplars. Differing windows are
+    // detected.
     let again = pull(&transfers).await.expect("pulled");
     assert_eq!((again.new_series, again.progress.samples), (0, samples / 6));
     fill(&a.engine, 7).await;
@@ -396,7 +398,7 @@ async fn windows_come_over_one_by_one_and_those_on_disk_are_listed() {
     assert!(matches!(behind, Err(TransferError::Behind)), "{behind:?}");
 }
 
-/// A node whose disk has lost something answers no reads and is no source of a move, but helps others to repair.
+/// A node whose disk has lost data serves no reads and is no source of a move, but helps others to repair.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_lacks_something_gives_no_whole_shard_and_repairs_from_others() {
     use std::ops::ControlFlow;
@@ -420,7 +422,7 @@ async fn who_lacks_something_gives_no_whole_shard_and_repairs_from_others() {
     assert!(matches!(&refused, TransferError::Source(text) if text.contains("being repaired")), "{refused}");
     assert_eq!(read(&b.engine), Vec::<String>::new());
 
-    // However old: the windows are of 1970.
+    // Age does not matter: the windows are from 1970.
     let compared = Comparison::new(&transfers, (SHARD, Epoch::FIRST), Windows::all()).await;
     let mut comparison = compared.expect("digests");
     let compared = comparison.with(&node_id("a")).await.expect("taken");
@@ -459,7 +461,7 @@ async fn the_source_gives_only_under_exactly_its_own_record() {
     assert!(with(3).await.0.is_ok());
     let past = transfers.pull_shard((SHARD, Epoch(2)), &node_id("a"), &progress, cancel.clone()).await;
     assert!(matches!(past, Err(TransferError::Changed)), "{past:?}");
-    // Nobody is asked to wait for a node that nobody knows.
+    // A source that gossip does not know fails the call.
     let nobody = transfers
         .remote_digests((SHARD, Epoch(3)), &node_id("c"), &Windows::all())
         .await
@@ -557,7 +559,7 @@ async fn a_replica_that_missed_a_moment_fetches_that_moment() {
     };
     assert!(compare().await.0);
     assert_eq!(compare().await, (false, 0));
-    // Seven minutes behind the samples of all series, and eight before the next.
+    // The sample is seven minutes after the samples of all series, and eight before the next.
     let mut batch = ShardBatch::new(TenantId::new("alpha").expect("valid"), SHARD);
     let labels = Labels::from_pairs([("__name__", "m"), ("n", "1")]).expect("valid");
     batch.push_series(Fingerprint::of(&batch.tenant, labels.as_encoded()));

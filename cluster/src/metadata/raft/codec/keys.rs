@@ -40,7 +40,7 @@ pub(super) fn change(message: ChangeKey) -> Result<(String, KeyChange)> {
     Ok((message.id, change))
 }
 
-/// New values, and the names of those that are removed.
+/// Splits changes into the new values and the names of removed settings.
 pub(super) fn settings_message(changes: &TenantChanges) -> (BTreeMap<String, u64>, Vec<String>) {
     let unset = changes.iter().filter(|(_, value)| value.is_none());
     let values = changes.iter().filter_map(|(name, value)| Some((name.clone(), (*value)?)));
@@ -76,7 +76,7 @@ pub(super) fn key_message(key: &Key) -> KeyMessage {
 }
 
 pub(super) fn key(message: KeyMessage) -> Result<Key> {
-    // A scope of a later version is left out: this one knows nothing that it would allow.
+    // A scope from a later release is skipped, because this release has no operation that it would allow.
     let scope = |scope| match scope {
         ScopeNumber::Unspecified => None,
         ScopeNumber::Read => Some(Scope::Read),

@@ -1,4 +1,4 @@
-//! Every message at every level, against files of what was once written.
+//! Golden tests of every message in every metadata version.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
@@ -17,7 +17,8 @@ use super::super::types::{Row, RowsCommand};
 use super::*;
 use crate::membership::levels::Spoken;
 
-/// What this version writes at a level, and every later one must read: a name and the bytes in each line.
+/// The golden file of each metadata version, which every later release must read. Each line has a name and
+/// the encoded bytes.
 const GOLDEN: [&str; 7] = [
     "testdata/metadata/level-0.txt",
     "testdata/metadata/level-1.txt",
@@ -81,7 +82,7 @@ fn tenants() -> Tenants {
     Tenants { unnamed: Some(demo.clone()), default, records: [(demo, own)].into(), widened: 7, required: 6 }
 }
 
-/// Those that level 2 brought.
+/// The commands that version 2 added.
 fn commands_about_tenants() -> Vec<MetaCommand> {
     let changes: TenantChanges = [("shards".to_owned(), Some(9)), ("retention".to_owned(), None)].into();
     let changes = [
@@ -112,7 +113,7 @@ fn key_with_settings() -> Key {
     Key { settings: settings.map(|(name, value)| (name.to_owned(), value)).into(), ..key() }
 }
 
-/// Those that level 3 brought.
+/// The commands that version 3 added.
 fn commands_about_keys() -> Vec<MetaCommand> {
     let all = Key { grant: Grant::everything(), expires_ms: None, former: None, ..key() };
     let changes = [
@@ -125,7 +126,7 @@ fn commands_about_keys() -> Vec<MetaCommand> {
     changes.map(|new| MetaCommand::Cluster(ClusterCommand { at_ms: 9, change: change(new) })).into()
 }
 
-/// Those that level 4 brought.
+/// The commands that version 4 added.
 fn commands_about_replication() -> Vec<MetaCommand> {
     let resize = RecordStep::Resize { slots: vec![node("a"), node("b"), node("a")] };
     vec![
@@ -177,7 +178,7 @@ fn members() -> StoredMembership<Voter, EmptyNode> {
     StoredMembership::new(Some(at(2, 5)), Membership::new(lists, all))
 }
 
-/// `speaks`: level 0 has no place for another one.
+/// Returns sample states for a metadata version. Version 0 has no field for the version itself.
 fn states(speaks: u32) -> [Saved; 3] {
     let change = ClusterChange { at_ms: 5, version: 2, what: "a joined".into() };
     let cluster = ClusterMeta {
@@ -211,7 +212,7 @@ fn states(speaks: u32) -> [Saved; 3] {
     ]
 }
 
-/// Writes everything at a level, reads it back, and returns what was written.
+/// Encodes values in one metadata version, checks that they round-trip, and collects the golden lines.
 struct Written {
     spoken: Spoken,
     lines: Vec<String>,
@@ -256,7 +257,7 @@ fn written(level: u32) -> String {
     entries.iter().for_each(|entry| written.add("entry", entry));
     states(level).iter().for_each(|state| written.add("state", state));
     written.add("vote", &vote);
-    // The last term that level 0 does not write like the mark.
+    // The last term whose encoding in version 0 differs from the magic bytes.
     written.add("vote", &Vote::new((1 << 28) - 1, voter(2)));
     written.add("place", &at(0, 0));
     let (prev_log_id, leader_commit) = (Some(at(1, 299)), None);
@@ -279,7 +280,7 @@ fn written(level: u32) -> String {
     written.lines.join("\n") + "\n"
 }
 
-/// To add a level, write its file once with `SATURN_WRITE_GOLDEN=1`. One that is there never changes.
+/// To add a version, write its file once with `SATURN_WRITE_GOLDEN=1`. Existing files never change.
 #[test]
 fn what_was_once_written_is_read_and_written_alike() {
     for (level, file) in (0..).zip(GOLDEN) {
