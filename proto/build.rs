@@ -8,14 +8,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let files = protox::compile(["schema/peer.proto"], ["schema"])?;
     tonic_prost_build::configure().bytes(".saturn.peer.v1").compile_fds(files)?;
-    // In a folder of its own: what is generated here for `peer.proto`, which it imports, is empty.
+    // Use a separate directory, because this run generates an empty file for the imported `peer.proto`.
     let dir = PathBuf::from(std::env::var("OUT_DIR")?).join("meta");
     std::fs::create_dir_all(&dir)?;
     let files = protox::compile(["schema/meta.proto"], ["schema"])?;
     tonic_prost_build::configure()
         .out_dir(dir)
         .bytes(".saturn.meta.v1")
-        // The same state is the same bytes.
+        // Sorted maps make the encoding deterministic.
         .btree_map(".saturn.meta.v1")
         .extern_path(".saturn.peer.v1", "crate::peer")
         .compile_fds(files)?;

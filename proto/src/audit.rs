@@ -1,40 +1,41 @@
-//! The format of the audit log: lines of JSON, each with the hash of the line before and its own.
+//! The format of the audit log: JSON lines that form a hash chain. Each line has the hash of the previous
+//! line and its own.
 //!
-//! A line that was changed, removed or added later breaks the chain. Whoever can write the file can compute all of it
-//! anew, so the last hash must be kept elsewhere by those who fear that.
+//! A line that was changed, removed or inserted later breaks the chain. An attacker who can write the file
+//! can recompute the whole chain, so operators who need to detect that must keep the last hash elsewhere.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// Files that a node keeps, one for each month.
+/// Number of monthly log files that a node keeps.
 pub const FILES_MAX: usize = 13;
-/// Stands before the hash of a line, which is its last field.
+/// The prefix of a line's hash, which is its last field.
 const HASH_FIELD: &str = ",\"hash\":\"";
 const HASH_CHARS: usize = 64;
 
-/// Something that somebody did, or tried to do.
+/// An action that a caller performed or attempted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEntry {
-    /// When, in RFC 3339.
+    /// The time, in RFC 3339.
     pub time: String,
-    /// The node that was asked.
+    /// The node that received the request.
     pub node: String,
-    /// Who: a user, a key, the operator.
+    /// The caller: a user, an API key, or the operator.
     pub who: String,
     /// The address that the request came from.
     pub from: String,
-    /// What: method and path of the request, or an event.
+    /// The method and path of the request, or the name of an event.
     pub what: String,
-    /// Whose data it is about, if it is about that of a tenant.
+    /// The tenant whose data it concerns, if any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
-    /// Its parameters.
+    /// The request's parameters.
     pub with: String,
-    /// The HTTP status of the answer; 0 for events.
+    /// The HTTP status of the response, or 0 for events.
     pub status: u16,
 }
 
-/// An entry as the file has it, without its own hash.
+/// An entry as it is stored in the file, without its own hash.
 #[derive(Serialize, Deserialize)]
 struct Line {
     previous: String,
@@ -42,16 +43,16 @@ struct Line {
     entry: AuditEntry,
 }
 
-/// Why a line does not belong where it is.
+/// Error for a line that breaks the hash chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BrokenChain {
-    /// It is no entry.
+    /// The line is not an audit entry.
     #[error("is no entry of an audit log")]
     NoEntry,
-    /// Its own hash is wrong.
+    /// The line's own hash is wrong.
     #[error("was changed: its hash is wrong")]
     Changed,
-    /// The one before is another one.
+    /// The line's `previous` hash does not match the line before it.
     #[error("does not follow the line before: lines were removed or added")]
     Gap,
 }
@@ -59,12 +60,12 @@ pub enum BrokenChain {
 /// The end of a log, to which the next line is chained.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditChain {
-    /// The hash of the last line; `None` before the first that is known.
+    /// The hash of the last line, or `None` before the first known line.
     pub last: Option<String>,
 }
 
 impl AuditChain {
-    /// The next line of the log, without a line break.
+    /// Appends an entry to the chain, and returns its line without a line break.
     pub fn add(&mut self, entry: AuditEntry) -> String {
         let line = Line { previous: self.last.take().unwrap_or_default(), entry };
         let text = serde_json::to_string(&line).expect("texts and numbers are JSON");
@@ -75,8 +76,8 @@ impl AuditChain {
         sealed
     }
 
-    /// Checks the next line of a log, and goes on from it even if it is wrong. The first line may follow one that is not
-    /// there any more.
+    /// Verifies the next line of a log. After a wrong hash or a gap, the chain continues from that line. The
+    /// first line may follow one that no longer exists.
     pub fn check(&mut self, sealed: &str) -> Result<AuditEntry, BrokenChain> {
         let split = || {
             let (open, hash) = sealed.strip_suffix("\"}")?.rsplit_once(HASH_FIELD)?;

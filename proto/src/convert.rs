@@ -151,7 +151,7 @@ pub fn selection_to_message(selection: &Selection) -> peer::Selection {
     }
 }
 
-/// What each figure is called in messages.
+/// Maps each aggregate to its protobuf enum value.
 const FIGURES: [(Figure, peer::windows::Figure); 7] = [
     (Figure::Sum, peer::windows::Figure::Sum),
     (Figure::Changes, peer::windows::Figure::Changes),
@@ -169,7 +169,8 @@ fn windows_to_message(windows: &Windows) -> peer::Windows {
     peer::Windows { first_ms, last_ms, step_ms, range_ms, figure }
 }
 
-/// `None` if a later version wants a figure that is not known here: it gets all samples.
+/// Returns `None` if a later release requests an aggregate that this one does not know. The caller then gets
+/// all samples.
 fn windows_from_message(message: &peer::Windows) -> Option<Windows> {
     let peer::Windows { first_ms, last_ms, step_ms, range_ms, figure } = *message;
     let figure = match peer::windows::Figure::try_from(figure).ok()? {
@@ -252,7 +253,7 @@ pub fn series_from_message(message: &peer::Series) -> Result<SeriesColumns, Wire
     }
 }
 
-/// What a node counted. `refused` stays empty.
+/// Converts a node's cardinality counts to a message. Its `refused` field stays empty.
 pub fn cardinality_to_message(counted: Cardinality) -> peer::CountReply {
     let counts = |counts: Vec<(String, u64)>| {
         counts.into_iter().map(|(name, count)| peer::Count { name, count }).collect()

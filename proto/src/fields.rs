@@ -1,4 +1,4 @@
-//! The fields of a protobuf message, read in place.
+//! A zero-copy reader for the fields of a protobuf message.
 
 use saturn_model::varint::take_varint;
 
@@ -78,7 +78,7 @@ impl<'a> Fields<'a> {
         Ok(Some(field))
     }
 
-    /// Where the bytes returned last begin in the request.
+    /// Returns the offset in the request of the bytes that were returned last.
     pub(crate) fn offset_of(&self, bytes: &[u8]) -> usize {
         self.base + self.at - bytes.len()
     }

@@ -1,4 +1,4 @@
-//! What agents and the cluster tell each other besides samples, and what operators see of it. All of it is JSON.
+//! JSON messages of fleet management: agent heartbeats, remote configurations, and the reports for operators.
 
 use std::collections::BTreeMap;
 
@@ -6,65 +6,66 @@ use serde::{Deserialize, Serialize};
 
 /// Where agents send a [`Heartbeat`].
 pub const HEARTBEAT_PATH: &str = "/api/v1/agents/heartbeat";
-/// Has the value `replay` in a request with samples that have waited. A busy node refuses these first.
+/// The header that has the value `replay` in requests from the replay queue. A busy node rejects these first.
 pub const LANE_HEADER: &str = "x-saturn-lane";
-/// In the answer to a write: the receiver takes samples in any order, and replay at so many times real time.
+/// A response header of writes. It says that the receiver accepts out-of-order samples, and gives the allowed
+/// replay rate as a multiple of real time.
 pub const REPLAY_RATE_HEADER: &str = "x-saturn-replay-rate";
 
-/// What an agent says about itself.
+/// The status that an agent reports periodically.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Heartbeat {
-    /// The label `instance` of its host.
+    /// The `instance` label of its host.
     pub name: String,
-    /// Tells two hosts with one name apart.
+    /// Distinguishes two hosts with the same name.
     pub boot_id: String,
     /// The labels that it adds to all series.
     pub labels: BTreeMap<String, String>,
     /// Its version, and the host's system, kernel, CPUs, memory and addresses.
     pub facts: BTreeMap<String, String>,
-    /// Until the next heartbeat, at most.
+    /// Maximum time until the next heartbeat.
     pub interval_ms: u32,
     /// How far its clock is ahead of the cluster's.
     pub clock_offset_ms: i64,
     /// Targets whose last scrape succeeded.
     pub targets_up: usize,
-    /// The other targets.
+    /// Targets whose last scrape failed.
     pub targets_down: usize,
     /// Samples in its spool.
     pub waiting_samples: u64,
     /// Size of its spool.
     pub spool_bytes: u64,
-    /// The first few things that are wrong.
+    /// Its first few current problems.
     pub problems: Vec<String>,
-    /// Whether it takes remote configurations.
+    /// Whether it accepts remote configurations.
     pub takes_config: bool,
     /// The id of the remote configuration that it runs.
     pub running: Option<String>,
-    /// Whether that has yet to prove itself.
+    /// Whether that configuration is still in its trial period.
     pub is_on_probation: bool,
-    /// The last one that it did not keep.
+    /// The last remote configuration that it rejected.
     pub refused: Option<RefusedConfig>,
-    /// The host is taken away for good.
+    /// Whether the host is being decommissioned.
     pub retires: bool,
 }
 
-/// A remote configuration that an agent did not keep.
+/// A remote configuration that an agent rejected or rolled back.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RefusedConfig {
-    /// See [`Offer::id`].
+    /// See [`ConfigOffer::id`].
     pub id: String,
-    /// In words.
+    /// A human-readable reason.
     pub reason: String,
 }
 
-/// The answer to a heartbeat.
+/// The response to a heartbeat.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HeartbeatAnswer {
     /// The cluster's time.
     pub now_ms: i64,
-    /// `None`: the agent is to run its own file alone.
+    /// The remote configuration to run. With `None`, the agent runs only its local file.
     pub offer: Option<Offer>,
 }
 
@@ -73,58 +74,58 @@ pub struct HeartbeatAnswer {
 pub struct Offer {
     /// `NAME@VERSION`.
     pub id: String,
-    /// YAML. An agent that runs it or has refused it does not get it again.
+    /// The configuration as YAML. It is not sent again to an agent that runs it or has rejected it.
     pub text: String,
 }
 
-/// What the cluster knows about an agent.
+/// The cluster's record of one agent.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AgentReport {
-    /// What it said last.
+    /// Its last heartbeat.
     #[serde(flatten)]
     pub heartbeat: Heartbeat,
-    /// When that was.
+    /// The time of that heartbeat.
     pub last_seen_ms: i64,
     /// Whether it has missed two heartbeats.
     pub is_silent: bool,
-    /// Set by operators. They win over its labels.
+    /// Tags set by operators. They take precedence over its labels.
     pub tags: BTreeMap<String, String>,
     /// The id of the remote configuration that it is to run.
     pub offered: Option<String>,
 }
 
-/// Some of a tenant's agents, those with trouble first, and its remote configurations.
+/// A list of a tenant's agents, those with problems first, and the tenant's remote configurations.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FleetReport {
-    /// As many as were asked for.
+    /// The matching agents, up to the requested limit.
     pub agents: Vec<AgentReport>,
-    /// How many there are of those that were asked for.
+    /// Total number of matching agents.
     pub total: usize,
-    /// How many of them are silent.
+    /// Number of matching agents that have missed two heartbeats.
     pub silent: usize,
-    /// By their names.
+    /// The remote configurations, sorted by name.
     pub configs: Vec<ConfigReport>,
 }
 
-/// How far the latest version of a remote configuration has come.
+/// The rollout progress of the latest version of a remote configuration.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConfigReport {
-    /// See [`Offer::id`].
+    /// See [`ConfigOffer::id`].
     pub id: String,
-    /// The labels, tags or facts of the agents that it is for.
+    /// The labels, tags or facts that select its agents.
     pub selector: BTreeMap<String, String>,
-    /// Who wrote it.
+    /// Its author.
     pub by: String,
     /// `1 agent`, `1 %`, `10 %`, `100 %`, `done` or `stopped`.
     pub state: String,
-    /// Why it stopped.
+    /// The reason why the rollout stopped.
     pub reason: Option<String>,
-    /// Agents that it is for.
+    /// Number of agents that it selects.
     pub agents: usize,
-    /// Those that run it.
+    /// Number of those that run it.
     pub running: usize,
-    /// Those that refused it, or fell silent with it.
+    /// Number of those that rejected it, or stopped sending heartbeats while running it.
     pub failed: usize,
 }

@@ -1,15 +1,15 @@
 //! Wire formats, and their conversion to the model.
 //!
-//! * [`prometheus`]: remote-write, remote-read and the other formats that Prometheus defines.
-//! * [`senders`]: all other protocols in which samples come.
-//! * [`rounds`]: what agents spool and send; [`fleet`]: their heartbeats.
-//! * [`snappy`]: block decompression that checks the claimed size before allocating.
-//! * [`report`]: a node's reports for its operator; [`operator`]: how operators authenticate.
-//! * [`audit`]: the format of the audit log.
-//! * [`peer`]: the gRPC messages between nodes; [`convert`] turns them into the types of `saturn_model`.
-//! * [`meta`]: the metadata of the Raft groups, on disk and between nodes.
+//! - [`prometheus`]: remote-write, remote-read and the other formats that Prometheus defines.
+//! - [`decoders`]: the decoders of all other ingest protocols.
+//! - [`collection`]: the data that agents spool and send. [`fleet`]: their heartbeats.
+//! - [`snappy`]: block decompression that checks the claimed size before allocating.
+//! - [`report`]: a node's reports for its operator. [`operator`]: operator authentication.
+//! - [`audit`]: the format of the audit log.
+//! - [`peer`]: the gRPC messages between nodes. [`convert`] turns them into the types of `saturn_model`.
+//! - [`meta`]: the metadata of the Raft groups, on disk and between nodes.
 //!
-//! Nothing here does IO or knows about shards' owners.
+//! Nothing here does IO or knows about shard ownership.
 
 pub mod audit;
 pub mod convert;
@@ -40,13 +40,13 @@ pub mod meta {
     include!(concat!(env!("OUT_DIR"), "/meta/saturn.meta.v1.rs"));
 }
 
-/// Why bytes are not what they should be.
+/// Error for a message that is malformed, invalid or too large.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// The bytes do not decode.
     #[error("{what} at byte {at}")]
     Malformed {
-        /// What is wrong.
+        /// Description of the problem.
         what: &'static str,
         /// Offset from the start of the message.
         at: usize,
@@ -57,7 +57,7 @@ pub enum WireError {
     /// The message is larger than it may be.
     #[error("{what} of {bytes} bytes is over the limit of {bytes_max} bytes")]
     TooLarge {
-        /// What is too large.
+        /// The part that is too large.
         what: &'static str,
         /// Its size.
         bytes: usize,

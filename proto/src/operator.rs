@@ -1,5 +1,5 @@
-//! By what operators and nodes recognise each other: operators by a header that proves that they know the cluster's
-//! secret, nodes also by a name in their certificates.
+//! Credentials that operators and nodes share. Operators authenticate with a header that proves knowledge of
+//! the cluster's secret, and nodes also with a name in their certificates.
 
 use sha2::{Digest as _, Sha256};
 

@@ -1,10 +1,11 @@
 //! The formats that Prometheus defines.
 //!
-//! * [`remote_write`] and [`remote_write2`]: walked in place, without copying labels.
-//! * [`remote_read`]: their counterpart, sampled and streamed; [`histogram_chunks`]: native histograms in its streams.
-//! * [`histogram`]: the message of a native histogram in all three; [`notes`]: those of exemplars and metadata.
-//! * [`exposition`]: the text that targets answer; [`relabel`]: the rules that change labels.
-//! * [`blocks`]: the files of its storage, for imports.
+//! - [`remote_write`] and [`remote_write2`]: zero-copy decoders that do not copy labels.
+//! - [`remote_read`]: sampled and streamed responses. [`histogram_chunks`]: native histograms in its streams.
+//! - [`histogram`]: the native histogram message of all three. [`auxiliary`]: the messages of exemplars and
+//!   metadata.
+//! - [`exposition`]: the text format that targets expose. [`relabel`]: relabel rules.
+//! - [`blocks`]: TSDB blocks, for imports.
 
 pub mod blocks;
 pub mod exposition;

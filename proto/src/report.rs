@@ -19,7 +19,7 @@ pub struct RingReport {
     pub shards: u16,
     /// Shards of which at least one replica is not alive.
     pub under_replicated_shards: usize,
-    /// Shards without a live quorum: they accept no writes and are missing in answers.
+    /// Shards without a live quorum. They accept no writes and are missing from query results.
     pub shards_without_quorum: usize,
     /// Shards with a slot that is moving to another node.
     pub moves_under_way: usize,
@@ -27,11 +27,11 @@ pub struct RingReport {
     pub moves_planned: Option<usize>,
     /// Whether the operator has paused rebalancing.
     pub is_paused: bool,
-    /// The leader of the member list, which starts moves; `None` if the asked node is no metadata voter, or does
-    /// not know.
+    /// The leader of the member list, which starts moves. `None` if the reporting node is not a metadata
+    /// voter, or does not know.
     pub leader: Option<String>,
-    /// The metadata voters, by id; both the old and the new ones during a change. Empty if the asked node is not
-    /// one of them.
+    /// The metadata voters, by id; both the old and the new ones during a change. Empty if the reporting node
+    /// is not one of them.
     #[serde(default, alias = "council")]
     pub metadata_voters: Vec<String>,
     /// All nodes in the placement or known to gossip, by id.
@@ -42,59 +42,59 @@ pub struct RingReport {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberReport {
-    /// Its name.
+    /// The node id.
     pub id: String,
-    /// Where it stands.
+    /// Its availability zone.
     pub zone: String,
     /// `alive`, `suspect`, `down`, or `unknown` if gossip has not reported it since this node started.
     pub state: String,
-    /// In how many shards it holds a slot.
+    /// Number of shards in which it holds a slot.
     pub shards_owned: usize,
-    /// How many shards are on their way to it.
+    /// Number of shards that are moving to it.
     pub shards_coming: usize,
-    /// How many shards are on their way from it.
+    /// Number of shards that are moving away from it.
     pub shards_leaving: usize,
-    /// `active`, `draining`, or `stranger` if it is no member.
+    /// The member status: `active`, `draining`, `frontend`, or `stranger` if it is not a member.
     pub standing: String,
-    /// Its share of data relative to the others of its zone; 0 for strangers.
+    /// Its share of data relative to the other nodes of its zone, or 0 if it is not a member.
     pub weight: u32,
     /// When its state last changed, in RFC 3339; `None` if gossip has not reported it.
     pub since: Option<String>,
-    /// The life of its data directory.
+    /// The generation of its data directory.
     pub generation: String,
-    /// Of its program; `None` if it has not said so.
+    /// Its release of Saturn, or `None` if it has not reported one.
     #[serde(default)]
     pub version: Option<String>,
-    /// Addresses; `None` if it was not heard of.
+    /// The address of its HTTP API, or `None` if gossip has not reported the node.
     pub http_address: Option<String>,
-    /// See `http_address`.
+    /// Its gRPC address, or `None` if gossip has not reported the node.
     pub grpc_address: Option<String>,
-    /// See `http_address`.
+    /// Its gossip address, or `None` if gossip has not reported the node.
     pub gossip_address: Option<String>,
-    /// Its problems, as far as the asked node knows.
+    /// Its problems, as far as the reporting node knows.
     #[serde(default)]
     pub problems: Vec<String>,
 }
 
-/// What became of settings that a node read again.
+/// The result of reloading a node's settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ReloadReport {
     /// Settings that have changed and are in force, by flag.
     pub applied: Vec<String>,
-    /// Settings that have changed and count after a restart.
+    /// Settings that have changed and take effect after a restart.
     pub needs_restart: Vec<String>,
 }
 
-/// How one node is.
+/// The health and size of one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeReport {
-    /// Its name.
+    /// The node id.
     pub id: String,
-    /// Where it stands.
+    /// Its availability zone.
     pub zone: String,
-    /// Version of its program.
+    /// Its release of Saturn.
     pub version: String,
     /// Whether it can serve.
     pub ready: bool,
@@ -111,28 +111,29 @@ pub struct NodeReport {
     pub wal_bytes: u64,
     /// Bytes of its data directory.
     pub disk_bytes: u64,
-    /// When the TLS certificate of its HTTP API ends, in Unix seconds.
+    /// When the TLS certificate of its HTTP API expires, in Unix seconds.
     #[serde(default)]
     pub web_certificate_expires: Option<i64>,
-    /// The same of its certificate for other nodes.
+    /// When its certificate for other nodes expires, in Unix seconds.
     #[serde(default)]
     pub node_certificate_expires: Option<i64>,
-    /// Why its storage takes no writes, if so.
+    /// Why its storage rejects writes, if it does.
     #[serde(default)]
     pub storage_problem: Option<String>,
     /// The size of an unconfirmed jump of its clock.
     #[serde(default)]
     pub clock_jump_ms: Option<i64>,
-    /// Since when it may miss writes that the others have, in RFC 3339.
+    /// The time since which it may lack writes that the others have, in RFC 3339.
     #[serde(default)]
     pub behind_since: Option<String>,
     /// Shards that are not read from this node until its disk is repaired from the others.
     #[serde(default, alias = "lackingShards")]
     pub lost_shards: usize,
-    /// Members that are alive according to gossip but do not answer this node: since when, and why.
+    /// Members that gossip reports alive but that do not respond to this node, with the start time and the
+    /// reason.
     #[serde(default)]
     pub unreachable: BTreeMap<String, String>,
-    /// The recent share of TCP segments that its host had to send again, if it is large.
+    /// The recent share of TCP segments that its host retransmitted, if it is large.
     #[serde(default)]
     pub resent_segments_ratio: Option<f64>,
 }
@@ -141,9 +142,9 @@ pub struct NodeReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TenantReport {
-    /// Its name; `None`: all others.
+    /// The tenant's name, or `None` for the defaults.
     pub tenant: Option<String>,
-    /// Each once.
+    /// One entry per setting.
     pub settings: Vec<TenantSettingReport>,
 }
 
@@ -151,13 +152,13 @@ pub struct TenantReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TenantSettingReport {
-    /// What it is called.
+    /// The setting's name.
     pub name: String,
     /// Its value as operators write it.
     pub value: String,
     /// The origin of the value: `tenant`, `all tenants` or `built in`.
     pub origin: String,
-    /// What it does.
+    /// Its help text.
     pub help: String,
 }
 
@@ -165,50 +166,50 @@ pub struct TenantSettingReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyReport {
-    /// What changes name it by.
+    /// The key's id.
     pub id: String,
-    /// What it is for.
+    /// The operator's description of the key.
     pub name: String,
-    /// What it allows: `read`, `write`, `rules`, `admin`.
+    /// Its scopes: `read`, `write`, `rules`, `admin`.
     pub scopes: Vec<String>,
-    /// For which tenants; `None`: for all.
+    /// Its tenants, or `None` for all tenants.
     pub tenants: Option<Vec<String>>,
     /// When it was created, in RFC 3339.
     pub created: String,
-    /// When it ends by itself.
+    /// When it expires.
     pub expires: Option<String>,
-    /// When the asked node saw it last, since it started.
+    /// When the reporting node last saw it in use, since that node started.
     pub last_used: Option<String>,
     /// Its settings by name, as operators write them.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
 }
 
-/// A key and its secret, which nobody can see again.
+/// A key with its secret, which is shown only once.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NewKeyReport {
-    /// What changes name it by.
+    /// The key's id.
     pub id: String,
-    /// What its holder sends.
+    /// The full token that clients send.
     pub key: String,
 }
 
-/// A key that is not accepted any more.
+/// The result of revoking a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RevokedKeyReport {
-    /// Which one it was.
+    /// The key's id.
     pub id: String,
-    /// Live nodes that may not know it yet.
+    /// Live nodes that may not know of the revocation yet.
     pub unaware: Vec<String>,
 }
 
-/// Over which shards a tenant is spread.
+/// The shards that a tenant uses.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TenantShardsReport {
-    /// Its name.
+    /// The tenant's name.
     pub tenant: String,
     /// Number of virtual shards in the cluster.
     pub shards: u16,
@@ -226,21 +227,21 @@ pub struct TenantShard {
     pub written: bool,
     /// Version of the shard's record.
     pub epoch: u64,
-    /// Who fills its slots.
+    /// The node in each slot.
     pub nodes: Vec<String>,
 }
 
-/// A slot of a shard that is to move.
+/// A planned move of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedMoveReport {
-    /// Which shard.
+    /// The shard.
     pub shard: u16,
-    /// Which slot of it.
+    /// The slot's index in the shard.
     pub slot: u8,
-    /// Who fills it.
+    /// The current owner.
     pub from: String,
-    /// Who shall.
+    /// The new owner.
     pub to: String,
 }
 
@@ -250,11 +251,11 @@ pub struct PlannedMoveReport {
 pub struct PlanReport {
     /// The moves, by shard.
     pub moves: Vec<PlannedMoveReport>,
-    /// Estimated bytes to transfer, from the size of shards on the asked node's disk.
+    /// Estimated bytes to transfer, from the size of shards on the reporting node's disk.
     pub bytes: u64,
     /// Estimated duration at the configured rate; `None` if there is no limit.
     pub seconds: Option<f64>,
-    /// What may go wrong meanwhile, in words.
+    /// Descriptions of the risks while the moves run.
     pub risks: Vec<String>,
     /// The losses and outages; if there are any, the change must be forced.
     pub losses: Vec<String>,
@@ -268,7 +269,7 @@ pub struct RecoveryReport {
     pub former_cluster: String,
     /// The members of the new cluster.
     pub survivors: Vec<String>,
-    /// The members that do not answer, or that have an empty data directory.
+    /// The members that do not respond, or that have an empty data directory.
     pub lost: Vec<String>,
     /// The replication factor of the new cluster.
     pub replication_factor: u8,
@@ -286,47 +287,47 @@ pub struct ShardReport {
     pub shard: u16,
     /// Version of its record.
     pub epoch: u64,
-    /// Who fills its slots.
+    /// The node in each slot.
     pub slots: Vec<String>,
-    /// The slot that is moving, its target, and whether that node answers reads yet.
+    /// The slot that is moving, its target, and whether that node serves reads yet.
     pub moving: Option<SlotMoveReport>,
-    /// The leader of its Raft group; `None` if the asked node is not in the group, or does not know.
+    /// The leader of its Raft group, or `None` if the reporting node is not in the group or does not know.
     pub leader: Option<String>,
-    /// Windows of which all replicas hold the same.
+    /// Number of windows that are the same on all replicas.
     pub sealed_windows: usize,
     /// Deletions that some of its nodes have not confirmed.
     pub deletions: usize,
-    /// A digest of the asked node's copy, if requested: it is equal where the samples are equal.
+    /// A digest of the reporting node's copy, if requested. Copies with equal samples have equal digests.
     pub digest: Option<String>,
-    /// The history of the record; empty if the asked node is not in the group.
+    /// The history of the record. Empty if the reporting node is not in the group.
     pub history: Vec<HistoryEntry>,
 }
 
-/// What the archive has, and what each node does for it.
+/// The status of the archive, with each node's part.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveReport {
-    /// Where it is.
+    /// The archive's URL.
     pub url: String,
-    /// Whether it is encrypted.
+    /// Whether the archive is encrypted.
     pub is_encrypted: bool,
-    /// By node.
+    /// One report per node.
     pub nodes: Vec<ArchiveNodeReport>,
 }
 
-/// What a node does for the archive, and what that has of the shards whose Raft groups the node leads.
+/// One node's archiving status, for the shards whose Raft groups it leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveNodeReport {
-    /// Its id.
+    /// The node id.
     pub node: String,
-    /// Why the last round failed, or why the node does not answer.
+    /// Why the last round failed, or why the node does not respond.
     pub error: Option<String>,
-    /// When everything was archived last (Unix milliseconds).
+    /// When the node last had nothing left to archive (Unix milliseconds).
     pub done_ms: Option<i64>,
     /// Number of the latest round of archiving.
     pub round: u64,
-    /// Number of the latest one that has archived everything.
+    /// Number of the latest round that archived everything.
     pub round_done: u64,
     /// Days and windows that are to be archived.
     pub waiting: u64,
@@ -337,13 +338,13 @@ pub struct ArchiveNodeReport {
     pub shards: u64,
     /// Objects with samples.
     pub objects: u64,
-    /// Their size.
+    /// Total size of those objects.
     pub bytes: u64,
-    /// Samples in them.
+    /// Number of samples in them.
     pub samples: u64,
-    /// The time of the first (Unix milliseconds).
+    /// The start of the first object (Unix milliseconds).
     pub first_ms: Option<i64>,
-    /// The end of the last (Unix milliseconds).
+    /// The end of the last object (Unix milliseconds).
     pub last_ms: Option<i64>,
     /// The last restore, if there was one since the node started.
     pub restore: Option<RestoreReport>,
@@ -363,19 +364,19 @@ pub struct PendingObjectReport {
     pub is_loss: bool,
 }
 
-/// How far a restore is on a node.
+/// The progress of a restore on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreReport {
-    /// Whether it goes on.
+    /// Whether the restore is still running.
     pub is_running: bool,
     /// Objects to restore.
     pub objects: u64,
-    /// Those that are restored.
+    /// Objects restored so far.
     pub done: u64,
-    /// Samples that came back.
+    /// Samples restored so far.
     pub samples: u64,
-    /// Why it failed.
+    /// The error, if the restore failed.
     pub error: Option<String>,
 }
 
@@ -391,63 +392,63 @@ pub struct RepairReport {
     pub taken: u64,
 }
 
-/// A slot on its way.
+/// A move of a slot that is in progress.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SlotMoveReport {
-    /// Which slot.
+    /// The slot's index.
     pub slot: u8,
-    /// To whom.
+    /// The new owner.
     pub to: String,
     /// `begun` or `activated`.
     pub step: String,
-    /// The progress of the transfer, if the asked node is its target.
+    /// The progress of the transfer, if the reporting node is its target.
     pub progress: Option<MoveProgress>,
 }
 
-/// How far a node is with taking a shard.
+/// The progress of a shard transfer on its target node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MoveProgress {
-    /// Since how many seconds.
+    /// Seconds since the move started.
     pub seconds: f64,
     /// Bytes received.
     pub bytes: u64,
     /// Samples received.
     pub samples: u64,
-    /// Windows of two hours that are there, of all.
+    /// Two-hour windows that have arrived.
     pub windows_done: usize,
-    /// All of them; 0 before the source has answered.
+    /// Total number of windows, or 0 before the source has responded.
     pub windows_total: usize,
 }
 
-/// Something that happened.
+/// One change of the member list or of a shard's record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HistoryEntry {
-    /// When, RFC 3339.
+    /// The time, in RFC 3339.
     pub at: String,
-    /// Version of the member list, or epoch of the shard's record, since then.
+    /// The member list's version, or the record's epoch, after the change.
     pub version: u64,
-    /// What.
+    /// A description of the change.
     pub what: String,
 }
 
-/// Who holds a series.
+/// The shard and the nodes that hold a series.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnersReport {
-    /// Whose series.
+    /// The tenant.
     pub tenant: String,
-    /// Its labels.
+    /// The series' labels.
     pub series: String,
-    /// Its hash, hexadecimal.
+    /// Its fingerprint, in hexadecimal.
     pub fingerprint: String,
     /// Its shard.
     pub shard: u16,
     /// Version of the shard's record.
     pub epoch: u64,
-    /// Who fills its slots, and who will.
+    /// The owners of the shard's slots, and the target of a move.
     pub owners: Vec<OwnerReport>,
 }
 
@@ -455,27 +456,27 @@ pub struct OwnersReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnerReport {
-    /// Its name.
+    /// The node id.
     pub node: String,
     /// Its zone.
     pub zone: String,
     /// As in [`MemberReport::state`].
     pub state: String,
-    /// `slot N`, or `coming to slot N`.
+    /// `slot N`, or `moving to slot N`.
     pub role: String,
 }
 
-/// Which metrics of a tenant have the most active series, and why.
+/// The metrics of a tenant that have the most active series, and the labels that cause them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CardinalityReport {
     /// Active series, over all metrics.
     pub series: u64,
-    /// The most that the tenant may have; `None`: no limit.
+    /// The tenant's limit of active series, or `None` if there is none.
     pub series_max: Option<u64>,
-    /// Those with the most series, those first.
+    /// The metrics with the most series, in descending order.
     pub metrics: Vec<MetricReport>,
-    /// New series that were refused within the last half to whole hour.
+    /// New series that were rejected within the last 30 to 60 minutes.
     pub refused: RefusedReport,
 }
 
@@ -483,132 +484,132 @@ pub struct CardinalityReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MetricReport {
-    /// Its name.
+    /// The metric name.
     pub metric: String,
-    /// How many series it has.
+    /// Its number of series.
     pub series: u64,
-    /// The labels with the most values, those first.
+    /// The labels with the most values, in descending order.
     pub labels: Vec<LabelReport>,
 }
 
-/// A name and how much there is of it.
+/// A label or metric name with a count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LabelReport {
-    /// Of a label, or of a metric.
+    /// The name of a label or a metric.
     pub name: String,
-    /// Different values, or different series.
+    /// Number of distinct values or series.
     pub count: u64,
 }
 
-/// New series that a limit refused.
+/// New series that a limit rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RefusedReport {
-    /// How many of which metric.
+    /// The number of rejected series by metric.
     pub metrics: Vec<LabelReport>,
     /// The labels with the most values among them.
     pub labels: Vec<LabelReport>,
 }
 
-/// How much a limit has refused.
+/// The requests and samples that one limit has rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedCount {
     /// Whole requests.
     pub requests: u64,
-    /// Samples of new series, in requests whose rest was stored.
+    /// Samples of new series, in requests whose other samples were stored.
     pub samples: u64,
 }
 
-/// What a tenant used in a time.
+/// A tenant's usage in a time range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct UsageReport {
-    /// Who.
+    /// The tenant.
     pub tenant: String,
-    /// Begin of the time, in RFC 3339.
+    /// Start of the time range, in RFC 3339.
     pub from: String,
-    /// Its end.
+    /// End of the time range, in RFC 3339.
     pub until: String,
-    /// Samples that were taken in.
+    /// Ingested samples.
     pub samples: u64,
-    /// Requests that read.
+    /// Read requests.
     pub queries: u64,
     /// Samples that queries have read.
     pub read_samples: u64,
-    /// Samples of new series that a limit refused.
+    /// Samples of new series that a limit rejected.
     pub refused_samples: u64,
-    /// What was refused, by the limit that the tenant or its key was over.
+    /// Rejections, by the limit that the tenant or its key exceeded.
     #[serde(default)]
     pub refused: BTreeMap<String, RefusedCount>,
-    /// Most active series at the same time.
+    /// Peak number of active series.
     pub series: u64,
-    /// Most hosts that they were from.
+    /// Peak number of hosts.
     pub hosts: u64,
 }
 
-/// A query that runs on a node, or has ended there lately.
+/// A query that is running on a node, or has recently finished there.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QueryReport {
-    /// What it is ended by: the node and a number.
+    /// The id with which the query can be cancelled: the node and a number.
     pub id: String,
-    /// Who asked.
+    /// The caller.
     pub by: String,
-    /// Whose data was asked for.
+    /// The queried tenants.
     pub tenants: Vec<String>,
-    /// PromQL.
+    /// The PromQL expression.
     pub query: String,
-    /// From the first to the last step, in seconds; 0: it was asked for one time.
+    /// The time from the first to the last step, in seconds, or 0 for an instant query.
     pub range_seconds: f64,
-    /// When it came, in RFC 3339.
+    /// When the query arrived, in RFC 3339.
     pub began: String,
-    /// How long it took, or runs already.
+    /// Its duration, or its run time so far.
     pub seconds: f64,
     /// Whether it still runs.
     pub is_running: bool,
     /// Samples that it read; 0 while it runs.
     pub samples: u64,
-    /// Why it has no answer.
+    /// The error, if the query failed.
     pub error: Option<String>,
 }
 
-/// What a query is going to read, about.
+/// An estimate of the data that a query will read.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QueryPlanReport {
-    /// One for each selector and tenant.
+    /// One estimate for each selector and tenant.
     pub reads: Vec<ReadReport>,
-    /// How long it is going to take; `None`: this node has answered nothing yet.
+    /// The estimated duration, or `None` if this node has not run any query yet.
     pub seconds: Option<f64>,
 }
 
-/// What a selector is going to read, about.
+/// An estimate of the data that one selector will read.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ReadReport {
-    /// As PromQL writes it.
+    /// The selector, in PromQL.
     pub selector: String,
-    /// The first time that it reads, in RFC 3339.
+    /// The first timestamp that it reads, in RFC 3339.
     pub start: String,
-    /// The last one.
+    /// The last timestamp that it reads, in RFC 3339.
     pub end: String,
-    /// Series.
+    /// Number of series.
     pub series: u64,
-    /// Their samples.
+    /// Number of samples.
     pub samples: u64,
-    /// What the query holds of that in memory: nothing if it is aggregated while it is read.
+    /// The memory that the query holds for this data. It is 0 if the data is aggregated while it is read.
     pub bytes: u64,
 }
 
-/// Metrics that cost something and that nobody reads.
+/// Metrics that have active series but are never read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct UnusedReport {
     /// Active series, over all metrics.
     pub series: u64,
-    /// The metrics that no query and no rule has read, with their active series; those with the most first.
+    /// The metrics that no query and no rule has read, with their active series, in descending order.
     pub metrics: Vec<LabelReport>,
-    /// Since when it is known what is read, in RFC 3339, if that is within the time that was asked for.
+    /// The time since which reads are tracked, in RFC 3339, if that is within the requested time range.
     pub since: Option<String>,
 }

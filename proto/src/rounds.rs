@@ -1,7 +1,9 @@
-//! Rounds: all values of one source at one time, apart from the names of their series.
+//! Collections: all values of one source at one timestamp, stored apart from the labels of their series.
 //!
-//! The agent takes, spools and sends rounds. `dictionary.rs` has the names, `row.rs` the bytes of the values, and `remote_write.rs` turns
-//! rounds into requests for any receiver. `docs/data-format.md` has the byte tables.
+//! The agent gathers, spools and sends collections. `dictionary.rs` has the labels, and `row.rs` encodes the
+//! values of one collection as a row. This file frames rows and dictionaries as requests of the compact
+//! protocol, and `remote_write.rs` builds requests for any other receiver. `docs/data-format.md` has the byte
+//! tables.
 
 mod dictionary;
 mod reader;
@@ -18,47 +20,47 @@ use saturn_model::{Exemplar, Histogram, Labels, append_label_pair};
 
 use crate::senders::points::{DecodeError, Kind, Point, Points, Value};
 
-/// The value of a series that has no sample in a round: a NaN that no calculation makes.
+/// The value of a series that has no sample in a collection: a NaN that no calculation produces.
 pub const ABSENT: f64 = f64::from_bits(0x7ff0_0000_0000_0003);
-/// Where nodes take rows, and their content type.
+/// The HTTP path of the compact protocol.
 pub const ROWS_PATH: &str = "/api/v1/agent/rows";
-/// See [`ROWS_PATH`].
+/// The content type of the compact protocol.
 pub const ROWS_TYPE: &str = "application/vnd.saturn.rows.v1";
 
-/// What a request of rows consists of.
+/// The record types in a request of the compact protocol.
 const LASTING_DICTIONARY: u8 = 1;
 const PASSING_DICTIONARY: u8 = 2;
 const ROW: u8 = 3;
 
-/// See the module's description.
+/// All values of one source, such as a scrape target or the host, at one timestamp.
 #[derive(Clone, Debug)]
 pub struct Round {
-    /// Rounds of one source stay in their order.
+    /// Identifies the source. The collections of one source keep their order.
     pub source: u64,
-    /// The series.
+    /// The series, in the order of `values`.
     pub dictionary: Arc<Dictionary>,
-    /// When it was taken, in Unix milliseconds.
+    /// The time of the collection, in Unix milliseconds.
     pub time_ms: i64,
-    /// One for each series; of a histogram, its sum.
+    /// One value for each series. For a histogram, its sum.
     pub values: Vec<f64>,
-    /// By the place of their series, ascending.
+    /// Extra data of some samples, by series index in ascending order.
     pub details: Vec<(usize, Detail)>,
-    /// Whether more rounds of these series follow on a schedule.
+    /// Whether more collections of these series follow on a schedule.
     pub is_regular: bool,
-    /// Whether the metadata of the series is sent with it.
+    /// Whether the metadata of the series is sent with this collection.
     pub is_described: bool,
 }
 
-/// What few samples have.
+/// The optional parts of a sample, which few samples have.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Detail {
-    /// Instead of the time of the round.
+    /// The sample's own timestamp, if it differs from the collection's.
     pub time_ms: Option<i64>,
-    /// Since when it counts; 0 if that is not known.
+    /// The start timestamp of a cumulative value, or 0 if it is unknown.
     pub start_ms: i64,
-    /// Instead of the value.
+    /// The native histogram, which replaces the float value.
     pub histogram: Option<Arc<Histogram>>,
-    /// Single observations behind it.
+    /// The sample's exemplars.
     pub exemplars: Vec<Exemplar>,
 }
 
@@ -67,7 +69,7 @@ fn is_absent(value: f64) -> bool {
 }
 
 impl Round {
-    /// A regular round of plain numbers.
+    /// Creates a regular collection of float values.
     pub fn new(source: u64, dictionary: Arc<Dictionary>, time_ms: i64, values: Vec<f64>) -> Self {
         Self {
             source,
@@ -80,7 +82,7 @@ impl Round {
         }
     }
 
-    /// A regular round of these points.
+    /// Creates a regular collection from these points.
     pub fn of_points(source: u64, time_ms: i64, points: impl IntoIterator<Item = (Series, Point)>) -> Self {
         let (mut all, mut values, mut details) = (Vec::new(), Vec::new(), Vec::new());
         for (series, point) in points {
@@ -103,7 +105,7 @@ impl Round {
         Self { details, ..Self::new(source, Arc::new(Dictionary::new(all)), time_ms, values) }
     }
 
-    /// How many series have a sample.
+    /// Returns the number of series that have a sample.
     pub fn samples(&self) -> usize {
         self.values.iter().filter(|value| !is_absent(**value)).count()
     }
@@ -112,7 +114,7 @@ impl Round {
         self.details.binary_search_by_key(&at, |(at, _)| *at).ok().map(|found| &self.details[found].1)
     }
 
-    /// What it says of the series at some place.
+    /// Returns the point of the series at index `at`.
     pub fn point(&self, at: usize) -> Point {
         let Detail { time_ms, start_ms, histogram, exemplars } = self.detail(at).cloned().unwrap_or_default();
         let number = self.values[at];
@@ -121,7 +123,7 @@ impl Round {
         Point { time_ms: time_ms.unwrap_or(self.time_ms), start_ms, value, kind, exemplars }
     }
 
-    /// The samples at some places, which `dictionary` names.
+    /// Returns a collection of the samples at `indexes`, whose series are in `dictionary`.
     #[must_use]
     pub fn part(&self, dictionary: Arc<Dictionary>, places: impl Iterator<Item = usize> + Clone) -> Self {
         let values = places.clone().map(|at| self.values[at]).collect();
@@ -129,7 +131,7 @@ impl Round {
         Self { dictionary, values, details: details.collect(), ..*self }
     }
 
-    /// The same with a dictionary that is made for this one time.
+    /// Returns a collection of the samples at `indexes`, with a new single-use dictionary.
     #[must_use]
     pub fn only(&self, places: impl Iterator<Item = usize> + Clone) -> Self {
         let dictionary = Dictionary::new(places.clone().map(|at| self.dictionary.series(at)).collect());
@@ -151,15 +153,15 @@ impl Round {
     }
 }
 
-/// The dictionaries that a receiver remembers.
+/// A receiver's cache of dictionaries.
 pub trait KnownDictionaries {
-    /// The one with this id.
+    /// Returns the dictionary with this id.
     fn get(&self, id: u128) -> Option<Arc<Dictionary>>;
-    /// Remembers one, which takes about so much memory.
+    /// Caches a dictionary that takes about `bytes` of memory.
     fn keep(&self, dictionary: &Arc<Dictionary>, bytes: usize);
 }
 
-/// A receiver that remembers none.
+/// A store that caches nothing.
 impl KnownDictionaries for () {
     fn get(&self, _: u128) -> Option<Arc<Dictionary>> {
         None
@@ -168,7 +170,8 @@ impl KnownDictionaries for () {
     fn keep(&self, _: &Arc<Dictionary>, _: usize) {}
 }
 
-/// A request of rows. It has the dictionaries that the receiver misses, and those that come only once.
+/// Encodes a request of the compact protocol. It includes the dictionaries that the receiver lacks, and the
+/// single-use ones.
 pub fn rows(rounds: &[Round], is_missing: impl Fn(u128) -> bool) -> Vec<u8> {
     let mut out = Vec::new();
     let mut latest: HashMap<u128, &[f64]> = HashMap::new();
@@ -185,10 +188,12 @@ pub fn rows(rounds: &[Round], is_missing: impl Fn(u128) -> bool) -> Vec<u8> {
     out
 }
 
-/// Adds what a request of rows says, unless dictionaries are missing. Returns the ids of those.
+/// Decodes a request of the compact protocol into `points`. Rows without a known dictionary are skipped, and
+/// the ids of those dictionaries are returned.
 ///
 /// # Errors
-/// If it is malformed or becomes too large.
+///
+/// If the request is malformed or becomes too large.
 pub fn read_rows(
     body: &[u8],
     known: &dyn KnownDictionaries,
@@ -225,7 +230,7 @@ pub fn read_rows(
     Ok(missing)
 }
 
-/// Each of the points with its series.
+/// Returns each of the points with its series.
 pub fn series_of(points: &Points) -> impl Iterator<Item = (Series, Point)> {
     let described: HashMap<_, _> =
         points.metadata.iter().map(|(name, one)| (name.as_str(), Arc::new(one.clone()))).collect();

@@ -1,7 +1,8 @@
-//! The protocols in which samples come. Each decoder turns bytes into [`Points`], and knows nothing of tenants, shards or HTTP.
+//! Decoders of the ingest protocols. Each one turns bytes into [`Points`], and knows nothing of tenants,
+//! shards or HTTP.
 //!
-//! A line or point that makes no sense is left out and named; the rest counts. An error means that the body as a whole is of no use.
-//! `docs/send/` says for each protocol what becomes of names and types.
+//! An invalid line or point is skipped and reported, and the rest is kept. An error means that the whole body
+//! is unusable. `docs/send/` describes how each protocol's names and types are translated.
 
 mod collectd;
 mod datadog;
@@ -29,14 +30,15 @@ pub use settings::{HaPairs, Settings, duration};
 pub use statsd::{Dialect, Statsd};
 pub use text::Syntax;
 
-/// What a body is. StatsD is not among these, because it needs a memory: [`Statsd`].
+/// The format of a request body. StatsD is not among these, because it keeps state between requests: see
+/// [`Statsd`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Format {
     /// Prometheus remote-write 1.0.
     RemoteWrite,
     /// Prometheus remote-write 2.0.
     RemoteWrite2,
-    /// The rows of an agent. Here they must have all of their dictionaries with them.
+    /// The agent's compact protocol. The request must include all of its dictionaries.
     Rows,
     /// OpenTelemetry, as protobuf.
     Otlp,
@@ -44,14 +46,14 @@ pub enum Format {
     OtlpJson,
     /// Influx line protocol.
     Influx {
-        /// Nanoseconds of one unit of its timestamps; `None`: their size tells.
+        /// Nanoseconds per unit of its timestamps. With `None`, the unit is inferred from their magnitude.
         precision_ns: Option<i64>,
-        /// The database or bucket that the sender names.
+        /// The database or bucket that the client names.
         database: String,
     },
-    /// Prometheus's text.
+    /// Prometheus's exposition formats.
     Text(Syntax),
-    /// The same for a Pushgateway, with the labels of its group.
+    /// An exposition pushed as to a Pushgateway, with the labels of its group.
     Push(Syntax, Vec<(String, String)>),
     /// Graphite's plaintext.
     Graphite,
@@ -68,9 +70,10 @@ pub enum Format {
 }
 
 impl Format {
-    /// Adds what a body says.
+    /// Decodes a body and adds its points.
     ///
     /// # Errors
+    ///
     /// If it is malformed as a whole, or becomes too large.
     pub fn decode(&self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
         match self {
@@ -95,10 +98,11 @@ impl Format {
     }
 }
 
-/// Gives any bytes to every decoder, for tests and for libFuzzer (`make fuzz`).
+/// Passes arbitrary bytes to every decoder, for tests and for libFuzzer (`make fuzz`).
 ///
 /// # Panics
-/// If a decoder does, or makes labels that are not canonical.
+///
+/// If a decoder panics, or produces labels that are not canonical.
 pub fn fuzz(body: &[u8]) {
     const BYTES_MAX: usize = 1 << 20;
     let memory = Memory::unlimited();

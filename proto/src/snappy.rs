@@ -1,4 +1,4 @@
-//! Snappy block format, bounded.
+//! Snappy block compression, with a limit on the decompressed size.
 //!
 //! The block's header claims the decompressed size. It is compared with the limit before anything is
 //! allocated, so that a forged header costs nothing.
@@ -15,8 +15,8 @@ pub fn claimed_len(block: &[u8], bytes_max: usize) -> Result<usize, WireError> {
     if claimed > bytes_max {
         return Err(WireError::TooLarge { what: "decompressed body", bytes: claimed, bytes_max });
     }
-    // A snappy element has at least two bytes and yields at most 64, so a short block that claims much is damaged
-    // (format_description.txt, section 2). It is refused before anything is allocated.
+    // A snappy element has at least two bytes and yields at most 64, so a short block that claims much is
+    // damaged (format_description.txt, section 2). It is rejected before anything is allocated.
     if claimed > block.len().saturating_mul(64) {
         let text = format!("{} bytes cannot hold the {claimed} bytes that the header announces", block.len());
         return Err(WireError::Invalid(format!("snappy block is damaged: {text}")));

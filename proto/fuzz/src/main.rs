@@ -1,4 +1,4 @@
-//! Gives what libFuzzer thinks of to all decoders of senders.
+//! The libFuzzer target, which feeds its input to the decoders of all ingest protocols.
 
 #![no_main]
 

@@ -1,6 +1,8 @@
-//! Blocks of Prometheus's storage, which Thanos, Mimir and Cortex write, too: their series, deletions and chunks.
+//! A reader for Prometheus TSDB blocks, which Thanos, Mimir and Cortex also write: their series, tombstones
+//! and chunks.
 //!
-//! Source: `tsdb/docs/format/` of Prometheus. The caller opens the files. Postings are not read: whoever imports a block wants most of it.
+//! Source: `tsdb/docs/format/` of Prometheus. The caller opens the files. Postings are not read, because an
+//! import usually needs most of a block.
 
 mod chunks;
 
@@ -15,17 +17,17 @@ use saturn_model::varint::{take_varint, unzigzag};
 
 const INDEX_MAGIC: [u8; 4] = [0xba, 0xaa, 0xd7, 0x00];
 const TOMBSTONES_HEADER: [u8; 5] = [0x01, 0x30, 0xba, 0x30, 1];
-/// Six offsets, without their checksum.
+/// Size of the table of contents: six offsets, without their checksum.
 const CONTENTS_BYTES: u8 = 48;
-/// Series begin at multiples of this, and are numbered by them.
+/// Series start at multiples of this, and their reference is the offset divided by it.
 const SERIES_ALIGNMENT: u64 = 16;
 
-/// The series of a block's file `index`, one after the other.
+/// A sequential reader for the series in a block's `index` file.
 #[derive(Debug)]
 pub struct Index<R> {
     file: R,
     symbols: Vec<String>,
-    /// Where the file is, and where the series end.
+    /// The current offset in the file. `end` is the offset at which the series end.
     at: u64,
     end: u64,
 }
@@ -33,7 +35,7 @@ pub struct Index<R> {
 /// A series of a block.
 #[derive(Debug)]
 pub struct BlockSeries {
-    /// By which deletions name it.
+    /// The series reference, by which tombstones name the series.
     pub number: u64,
     /// Sorted by name.
     pub labels: Vec<Label>,
@@ -41,12 +43,12 @@ pub struct BlockSeries {
     pub chunks: Vec<ChunkPlace>,
 }
 
-/// Where some samples are.
+/// The location and time range of a chunk.
 #[derive(Debug)]
 pub struct ChunkPlace {
-    /// Of the first and the last one, in milliseconds.
+    /// The timestamps of the first and the last sample, in milliseconds.
     pub times: RangeInclusive<i64>,
-    /// Which file of the folder `chunks`, from 0.
+    /// The index of the file in the `chunks` directory, from 0.
     pub file: usize,
     offset: u64,
 }
@@ -60,7 +62,7 @@ fn array<const N: usize>(file: &mut impl Read) -> io::Result<[u8; N]> {
     file.read_exact(&mut bytes).map(|()| bytes)
 }
 
-/// A varint, and how many bytes it took.
+/// Reads a varint. Returns its value and its size in bytes.
 fn length(file: &mut impl Read) -> io::Result<(u64, u64)> {
     let mut value = 0;
     for at in 0..5 {
@@ -73,7 +75,7 @@ fn length(file: &mut impl Read) -> io::Result<(u64, u64)> {
     Err(damaged("a length"))
 }
 
-/// So many bytes, if the checksum behind them is right.
+/// Reads `len` bytes and verifies the checksum that follows them.
 fn checked(file: &mut impl Read, len: u64, what: &str) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     file.take(len).read_to_end(&mut bytes)?;
@@ -82,9 +84,10 @@ fn checked(file: &mut impl Read, len: u64, what: &str) -> io::Result<Vec<u8>> {
 }
 
 impl<R: Read + Seek> Index<R> {
-    /// Reads the texts of all labels.
+    /// Opens the index and reads its symbol table.
     ///
     /// # Errors
+    ///
     /// If the file cannot be read, is damaged, or has another format.
     pub fn open(mut file: R) -> io::Result<Self> {
         match array::<5>(&mut file)? {
@@ -105,10 +108,11 @@ impl<R: Read + Seek> Index<R> {
         Ok(Self { file, symbols, at, end })
     }
 
-    /// The next series.
+    /// Reads the next series.
     ///
     /// # Errors
-    /// As [`Index::open`].
+    ///
+    /// As [`IndexReader::open`].
     pub fn next_series(&mut self) -> io::Result<Option<BlockSeries>> {
         let number = self.at.div_ceil(SERIES_ALIGNMENT);
         let start = number.saturating_mul(SERIES_ALIGNMENT);
@@ -157,7 +161,7 @@ impl ChunkPlace {
     /// # Errors
     /// If the file cannot be read, or the chunk is damaged or has an unknown encoding.
     pub fn read(&self, file: &mut (impl Read + Seek), series: &mut TimeSeries) -> io::Result<()> {
-        // Chunks mostly follow each other, and so a buffer stays in use.
+        // Chunks mostly follow each other, so a relative seek keeps the read buffer.
         let distance = self.offset.cast_signed() - file.stream_position()?.cast_signed();
         file.seek_relative(distance)?;
         let (len, _) = length(file)?;
@@ -166,10 +170,11 @@ impl ChunkPlace {
     }
 }
 
-/// The deleted times of a block's series, by their numbers, from its file `tombstones`.
+/// Parses a block's `tombstones` file into the deleted time ranges by series reference.
 ///
 /// # Errors
-/// If it is damaged.
+///
+/// If the file is damaged.
 pub fn deletions(bytes: &[u8]) -> io::Result<HashMap<u64, Vec<RangeInclusive<i64>>>> {
     let what = "the list of deletions";
     let mut rest = bytes.strip_prefix(&TOMBSTONES_HEADER).ok_or_else(|| damaged(what))?;

@@ -1,33 +1,35 @@
-//! Lines of Prometheus's text formats, the older one and OpenMetrics.
+//! Parses and formats lines of Prometheus's text exposition formats: the classic one and OpenMetrics.
 
 use saturn_model::{InvalidLabels, Labels, METRIC_NAME};
 
-/// No tenant may have more on a series.
+/// Maximum number of labels of a series. No tenant's limit can be higher.
 const LABELS_MAX: usize = 1000;
 
-/// One sample.
+/// One sample line.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
-    /// Of the metric.
+    /// The metric name.
     pub name: String,
-    /// In the order of the text.
+    /// The labels, in the order of the line.
     pub labels: Vec<(String, String)>,
-    /// What it says.
+    /// The sample's value.
     pub value: f64,
-    /// As it is written, if it is: milliseconds in the older format, seconds in OpenMetrics.
+    /// The timestamp as written, if any: milliseconds in the classic format, seconds in OpenMetrics.
     pub time: Option<f64>,
 }
 
 impl Line {
-    /// Reads a line that is neither empty nor a comment.
+    /// Parses a line that is neither empty nor a comment.
     ///
     /// # Errors
-    /// What is wrong with it.
+    ///
+    /// If the line is malformed, with the reason.
     pub fn parse(line: &str) -> Result<Self, &'static str> {
         Self::parse_with_exemplar(line).map(|(line, _)| line)
     }
 
-    /// The same, with the exemplar that may follow, if that makes sense. It has no name.
+    /// Parses a line and the exemplar that may follow it. An invalid exemplar is ignored. The exemplar has no
+    /// name.
     pub(crate) fn parse_with_exemplar(line: &str) -> Result<(Self, Option<Self>), &'static str> {
         let (line, rest) = Self::parse_up_to_comment(line)?;
         if line.name.is_empty() {
@@ -77,7 +79,8 @@ pub fn is_plain(name: &str, allowed: char) -> bool {
         && name.chars().all(|next| next.is_ascii_alphanumeric() || next == '_' || next == allowed)
 }
 
-/// Reads the pairs up to the closing brace, and gives what follows it. A text alone is the metric's name.
+/// Parses the label pairs up to the closing brace, and returns the rest of the line. A quoted string without
+/// a value is the metric name.
 fn parse_labels<'a>(
     mut text: &'a str,
     metric: &mut String,
@@ -112,10 +115,11 @@ fn parse_labels<'a>(
     }
 }
 
-/// The text up to the closing quote, and what follows it.
+/// Parses a string up to the closing quote. Returns it unescaped, with the rest of the input.
 ///
 /// # Errors
-/// If there is no such quote.
+///
+/// If there is no closing quote.
 pub fn parse_text(text: &str) -> Result<(String, &str), &'static str> {
     let (mut value, mut chars) = (String::new(), text.char_indices());
     loop {
@@ -152,7 +156,7 @@ pub fn put_sample(text: &mut String, labels: &Labels, value: f64) {
     let value = match value {
         f64::INFINITY => "+Inf".to_owned(),
         f64::NEG_INFINITY => "-Inf".to_owned(),
-        // The shortest text that is read as the same number.
+        // The shortest string that parses to the same number.
         _ => format!("{value:?}"),
     };
     text.push_str(&format!(" {value}"));

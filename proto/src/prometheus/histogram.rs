@@ -1,22 +1,22 @@
 //! The message `prometheus.Histogram` of remote-write and remote-read.
 //!
-//! Source: `prompb/types.proto` of Prometheus. The message has two flavours: counts that are whole numbers, with
-//! buckets as differences to the bucket before, and counts that are doubles. prost decodes it: next to the
-//! buckets that a histogram has, a walk in place would save little.
+//! Source: `prompb/types.proto` of Prometheus. The message has two variants: integer counts, with each bucket
+//! as the delta to the previous one, and float counts. prost decodes it, because a zero-copy decoder would
+//! save little compared with the cost of the buckets.
 
 use prost::Message;
 use saturn_model::{Buckets, CountKind, CounterResetHint, Histogram, InvalidHistogram, Span};
 
-/// Counts below this are exact as doubles, which they are from here on.
+/// Counts below this are exact as floats, which is how Saturn holds them.
 const COUNT_BOUND: u64 = 1 << 53;
 
 /// `prometheus.Histogram`
 #[derive(Clone, PartialEq, Message)]
 pub struct PbHistogram {
-    /// All observations, in the flavour of whole numbers.
+    /// Number of observations, in the integer variant.
     #[prost(uint64, optional, tag = "1")]
     pub count_int: Option<u64>,
-    /// All observations, in the flavour of doubles.
+    /// Number of observations, in the float variant.
     #[prost(double, optional, tag = "2")]
     pub count_float: Option<f64>,
     /// Sum of the observations.
@@ -28,28 +28,28 @@ pub struct PbHistogram {
     /// Width of the zero bucket.
     #[prost(double, tag = "5")]
     pub zero_threshold: f64,
-    /// Of whole numbers.
+    /// Count of the zero bucket, in the integer variant.
     #[prost(uint64, optional, tag = "6")]
     pub zero_count_int: Option<u64>,
-    /// Of doubles.
+    /// Count of the zero bucket, in the float variant.
     #[prost(double, optional, tag = "7")]
     pub zero_count_float: Option<f64>,
-    /// Which buckets there are below zero.
+    /// The spans of the negative buckets.
     #[prost(message, repeated, tag = "8")]
     pub negative_spans: Vec<BucketSpan>,
-    /// Of whole numbers: differences to the bucket before.
+    /// Negative bucket counts as deltas, in the integer variant.
     #[prost(sint64, repeated, tag = "9")]
     pub negative_deltas: Vec<i64>,
-    /// Of doubles.
+    /// Negative bucket counts, in the float variant.
     #[prost(double, repeated, tag = "10")]
     pub negative_counts: Vec<f64>,
-    /// Which buckets there are above zero.
+    /// The spans of the positive buckets.
     #[prost(message, repeated, tag = "11")]
     pub positive_spans: Vec<BucketSpan>,
-    /// Of whole numbers: differences to the bucket before.
+    /// Positive bucket counts as deltas, in the integer variant.
     #[prost(sint64, repeated, tag = "12")]
     pub positive_deltas: Vec<i64>,
-    /// Of doubles.
+    /// Positive bucket counts, in the float variant.
     #[prost(double, repeated, tag = "13")]
     pub positive_counts: Vec<f64>,
     /// 0 unknown, 1 yes, 2 no, 3 gauge.
@@ -75,10 +75,11 @@ pub struct BucketSpan {
 }
 
 impl PbHistogram {
-    /// The histogram that the message describes, checked ([`Histogram::admit`]).
+    /// Converts the message to a validated histogram ([`Histogram::admit`]).
     ///
     /// # Errors
-    /// What is wrong with it, in Prometheus's words.
+    ///
+    /// If the histogram is invalid. The message matches Prometheus's.
     pub fn to_model(&self) -> Result<Histogram, InvalidHistogram> {
         let kind = if self.count_float.is_some() { CountKind::Float } else { CountKind::Integer };
         let (count, zero_count) = match kind {
@@ -117,7 +118,7 @@ impl PbHistogram {
         histogram.admit(kind)
     }
 
-    /// A sample as a message: of whole numbers, if all counts are.
+    /// Converts a sample to a message. It uses the integer variant if all counts are integers.
     pub fn from_model(timestamp: i64, histogram: &Histogram) -> Self {
         let spans = |side: &Buckets| {
             let span = |span: &Span| BucketSpan { offset: span.offset, length: span.length };
@@ -169,7 +170,7 @@ fn to_whole(count: f64) -> i64 {
     count as i64
 }
 
-/// Counts of whole numbers from their differences.
+/// Converts bucket deltas to absolute counts.
 fn absolute(side: &str, deltas: &[i64]) -> Result<Vec<f64>, InvalidHistogram> {
     let mut count = 0_i64;
     let mut counts = Vec::with_capacity(deltas.len());

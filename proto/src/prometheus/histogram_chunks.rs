@@ -1,8 +1,9 @@
-//! Native histograms as chunks of streamed remote-read answers: `FloatHistogramChunk` of Prometheus.
+//! Encodes native histograms as chunks for streamed remote-read responses: Prometheus's
+//! `FloatHistogramChunk`.
 //!
-//! Source: `tsdb/chunkenc/float_histogram.go`, `histogram_meta.go` and `varbit.go`. Histograms of whole numbers
-//! are sent in this form, too: readers make floats of them anyway. All histograms of a chunk have the same
-//! layout; a new one begins a new chunk, as does a stale marker, which has none.
+//! Source: `tsdb/chunkenc/float_histogram.go`, `histogram_meta.go` and `varbit.go`. Integer histograms are
+//! sent in this form too, because readers convert them to floats anyway. All histograms of a chunk have the
+//! same layout. A new layout starts a new chunk, as does a stale marker, which has none.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use super::remote_read::{BitStream, Chunk, put_xor};
 
 /// `Chunk.Encoding.FLOAT_HISTOGRAM`.
 const ENCODING_FLOAT_HISTOGRAM: i32 = 3;
-/// Histograms of one chunk.
+/// Maximum number of histograms in one chunk.
 const CHUNK_SAMPLES_MAX: usize = 120;
 
 /// The histograms as chunks.
@@ -96,7 +97,7 @@ fn put_layout(stream: &mut BitStream, histogram: &Histogram) {
     if histogram.uses_custom_buckets() {
         put_varbit_uint(stream, histogram.custom_values.len() as u64);
         for bound in histogram.custom_values.iter() {
-            // The form for bounds that are not whole thousandths holds all others, too.
+            // The encoding for bounds that are not whole thousandths can represent all bounds.
             stream.put(0, 1);
             stream.put(bound.to_bits(), 64);
         }
@@ -119,7 +120,7 @@ fn put_zero_threshold(stream: &mut BitStream, threshold: f64) {
     }
 }
 
-/// Sizes of numbers in bits; each is announced by as many ones as its place here, plus one, and a zero.
+/// Bit widths of varbit numbers. The width at index `i` has a prefix of `i + 1` ones and a zero.
 const SIZES: [u32; 7] = [3, 6, 9, 12, 18, 25, 56];
 
 fn put_varbit_int(stream: &mut BitStream, value: i64) {

@@ -1,4 +1,5 @@
-//! The messages of exemplars and of metadata in remote-write. prost decodes them: they are few beside samples.
+//! The exemplar and metadata messages of remote-write. prost decodes them, because they are rare compared
+//! with samples.
 //!
 //! Source: `prompb/types.proto` of Prometheus (`Exemplar`, `MetricMetadata`).
 
@@ -19,10 +20,10 @@ pub struct PbLabel {
 /// `prometheus.Exemplar`
 #[derive(Clone, PartialEq, Message)]
 pub struct PbExemplar {
-    /// What names the event.
+    /// The labels that identify the event.
     #[prost(message, repeated, tag = "1")]
     pub labels: Vec<PbLabel>,
-    /// What was observed.
+    /// The observed value.
     #[prost(double, tag = "2")]
     pub value: f64,
     /// Milliseconds.
@@ -36,29 +37,30 @@ pub struct PbMetadata {
     /// See [`MetricType`].
     #[prost(int32, tag = "1")]
     pub kind: i32,
-    /// Of the family, without suffixes.
+    /// The name of the metric family, without suffixes.
     #[prost(string, tag = "2")]
     pub metric_family_name: String,
-    /// In words.
+    /// The help text.
     #[prost(string, tag = "4")]
     pub help: String,
-    /// Such as `seconds`.
+    /// The unit, such as `seconds`.
     #[prost(string, tag = "5")]
     pub unit: String,
 }
 
 impl PbExemplar {
-    /// The message of an exemplar.
+    /// Converts an exemplar to its message.
     pub fn of(exemplar: &Exemplar) -> Self {
         let label = |(name, value): (&str, &str)| PbLabel { name: name.to_owned(), value: value.to_owned() };
         let labels = exemplar.labels.iter().map(label).collect();
         Self { labels, value: exemplar.value, timestamp: exemplar.timestamp.0 }
     }
 
-    /// The exemplar.
+    /// Converts the message to an exemplar.
     ///
     /// # Errors
-    /// Its labels are no label set.
+    ///
+    /// If its labels are not a valid label set.
     pub fn to_model(&self) -> Result<Exemplar, InvalidLabels> {
         let pairs = self.labels.iter().map(|label| (label.name.as_str(), label.value.as_str()));
         let labels = Labels::from_pairs(pairs)?;
@@ -67,7 +69,7 @@ impl PbExemplar {
 }
 
 impl PbMetadata {
-    /// The message of metadata.
+    /// Converts metadata to its message.
     pub fn of(metadata: &MetricMetadata) -> Self {
         Self {
             kind: i32::from(metadata.kind.number()),
@@ -77,7 +79,7 @@ impl PbMetadata {
         }
     }
 
-    /// The metadata.
+    /// Converts the message to metadata.
     pub fn into_model(self) -> MetricMetadata {
         let kind = u64::try_from(self.kind).map_or(MetricType::Unknown, MetricType::from_number);
         MetricMetadata { metric: self.metric_family_name, kind, help: self.help, unit: self.unit }

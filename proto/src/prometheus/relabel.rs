@@ -1,4 +1,4 @@
-//! Prometheus's relabel rules: how they are written, checked and applied.
+//! Prometheus's relabel rules: parsing, validation and evaluation.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,14 +10,15 @@ use serde::Deserialize;
 
 use super::exposition::is_plain;
 
-/// A rule can double a value or the number of labels. Beyond these, which no tenant may have, no further rule is applied.
+/// A rule can double a value or the number of labels. Once a series exceeds these limits, which no tenant's
+/// limits can, no further rule is applied.
 const TEXT_BYTES_MAX: usize = 1 << 16;
 const LABELS_MAX: usize = 1000;
 
-/// Labels while rules change them.
+/// The mutable labels of a series during relabeling.
 pub type LabelMap<'a> = BTreeMap<Cow<'a, str>, Cow<'a, str>>;
 
-/// One rule that makes sense.
+/// A validated relabel rule.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Written")]
 pub struct Rule {
@@ -54,7 +55,7 @@ struct Written {
     name_validation_scheme: Scheme,
 }
 
-/// Which names labels may have.
+/// The validation scheme for label names.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Scheme {
@@ -82,7 +83,7 @@ impl Written {
         !name.is_empty() && (self.name_validation_scheme == Scheme::Utf8 || is_plain(name, '_'))
     }
 
-    /// What is wrong with it for its action.
+    /// Returns why the configuration is invalid for `action`, if it is.
     fn problem(&self, action: Action) -> Option<&'static str> {
         use Action::*;
         let default = Self::default();
@@ -143,7 +144,7 @@ impl TryFrom<Written> for Rule {
     }
 }
 
-/// Applies rules one after the other. Whether the series stays.
+/// Applies the rules in order. Returns whether the series is kept.
 pub fn relabel(rules: &[Rule], labels: &mut LabelMap<'_>) -> bool {
     rules.iter().all(|rule| {
         let is_too_large = labels.len() > LABELS_MAX
@@ -196,7 +197,7 @@ impl Rule {
                 vec![(target_label.clone(), (hash % modulus).to_string())]
             }
         };
-        // As in Prometheus, `labelmap` may make a name that is none. Such a series is refused later.
+        // As in Prometheus, `labelmap` may produce an invalid name. Such a series is rejected later.
         let is_allowed = |name: &str| matches!(self.action, Action::LabelMap) || self.written.is_name(name);
         for (name, value) in changes.into_iter().filter(|(name, _)| is_allowed(name)) {
             if value.is_empty() {
@@ -209,7 +210,7 @@ impl Rule {
     }
 }
 
-/// As Go changes case: a character that would become several, such as `ß`, stays.
+/// Changes case as Go does: a character that would become several, such as `ß`, is unchanged.
 fn each_char<I: ExactSizeIterator<Item = char>>(text: &str, change: fn(char) -> I) -> String {
     text.chars()
         .map(|old| {

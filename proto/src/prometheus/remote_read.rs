@@ -1,4 +1,4 @@
-//! Prometheus remote-read: messages, and the XOR chunks of streamed answers.
+//! Prometheus remote-read: its messages, and the XOR chunks of streamed responses.
 //!
 //! Sources: `prompb/remote.proto` and `prompb/types.proto` of Prometheus; chunks: `tsdb/docs/format/chunks.md`
 //! and `tsdb/chunkenc/xor.go`.
@@ -18,10 +18,10 @@ const MATCHER_OPS: [MatchOp; 4] = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::R
 /// `prometheus.ReadRequest`
 #[derive(Clone, PartialEq, Message)]
 pub struct ReadRequest {
-    /// Answered in order.
+    /// The queries. Their results have the same order.
     #[prost(message, repeated, tag = "1")]
     pub queries: Vec<Query>,
-    /// What the client can read, in order of preference: 0 samples, 1 streamed XOR chunks.
+    /// The response types that the client accepts, in order of preference: 0 samples, 1 streamed XOR chunks.
     #[prost(int32, repeated, tag = "2")]
     pub accepted_response_types: Vec<i32>,
 }
@@ -35,7 +35,7 @@ pub struct Query {
     /// Inclusive.
     #[prost(int64, tag = "2")]
     pub end_timestamp_ms: i64,
-    /// All must hold.
+    /// The matchers, all of which must match.
     #[prost(message, repeated, tag = "3")]
     pub matchers: Vec<LabelMatcher>,
 }
@@ -49,7 +49,7 @@ pub struct LabelMatcher {
     /// The label's name.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// What it is compared with.
+    /// The value or regular expression to match.
     #[prost(string, tag = "3")]
     pub value: String,
 }
@@ -98,7 +98,7 @@ pub struct Label {
 /// `prometheus.Sample`
 #[derive(Clone, PartialEq, Message)]
 pub struct PbSample {
-    /// Bits are data.
+    /// The value. Its exact bits matter, because stale markers are NaNs.
     #[prost(double, tag = "1")]
     pub value: f64,
     /// Milliseconds.
@@ -112,7 +112,7 @@ pub struct ChunkedReadResponse {
     /// At most one series.
     #[prost(message, repeated, tag = "1")]
     pub chunked_series: Vec<ChunkedSeries>,
-    /// The query that this frame answers.
+    /// The index of the query to which this frame belongs.
     #[prost(int64, tag = "2")]
     pub query_index: i64,
 }
@@ -169,7 +169,7 @@ pub fn labels_to_messages(labels: &Labels) -> Vec<Label> {
     labels.iter().map(|(name, value)| Label { name: name.into(), value: value.into() }).collect()
 }
 
-/// One frame of a streamed answer: length, CRC-32C (big-endian), message.
+/// Encodes one frame of a streamed response: length, CRC-32C (big-endian), message.
 pub fn frame(message: &ChunkedReadResponse) -> Vec<u8> {
     let payload = message.encode_to_vec();
     let mut frame = Vec::with_capacity(payload.len() + 16);
@@ -192,7 +192,7 @@ pub fn xor_chunks(timestamps: &[i64], values: &[f64]) -> Vec<Chunk> {
         .collect()
 }
 
-/// Bits, most significant first.
+/// Writes bits, most significant first.
 #[derive(Default)]
 pub(crate) struct BitStream {
     pub(crate) bytes: Vec<u8>,

@@ -1,8 +1,8 @@
-//! Prometheus remote-write 1.0 (`prometheus.WriteRequest`), walked in place.
+//! A zero-copy decoder, and an encoder, for Prometheus remote-write 1.0 (`prometheus.WriteRequest`).
 //!
-//! The walk borrows everything from the request's bytes: a label is two slices, and nothing is allocated.
-//! (prost, measured on the same request, is five times slower; it stays the oracle of the tests.) The walk
-//! checks the encoding only; whether labels and times make sense is the gateway's business.
+//! The decoder borrows everything from the request's bytes: a label is two slices, and nothing is allocated.
+//! prost is five times slower on the same request, and serves as the oracle of the tests. The decoder checks
+//! only the encoding; the write path validates labels and timestamps.
 //!
 //! Field numbers: Prometheus Remote-Write specification 1.0, "Protobuf messages".
 
@@ -17,31 +17,31 @@ use super::notes::{PbExemplar, PbMetadata};
 use crate::WireError;
 use crate::fields::{Field, Fields, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
 
-/// Tag of a message or text in field 1.
+/// Tag of a message or string in field 1.
 const TAG_1_BYTES: u8 = 1 << 3 | 2;
-/// Tag of a message or text in field 2.
+/// Tag of a message or string in field 2.
 const TAG_2_BYTES: u8 = 2 << 3 | 2;
 
-/// One `TimeSeries` of a request: a slice of the request that is walked when asked.
+/// One `TimeSeries` of a request, as a slice that is decoded on demand.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeSeries<'a> {
     bytes: &'a [u8],
     offset: usize,
 }
 
-/// What a time series carries besides its labels.
+/// Counts of a time series' exemplars and native histograms.
 #[derive(Debug, Default)]
 pub struct SeriesContents {
-    /// How many exemplars it has.
+    /// Number of exemplars.
     pub exemplars: usize,
-    /// How many native histograms it has.
+    /// Number of native histograms.
     pub histograms: usize,
 }
 
-/// What a request carries besides its time series.
+/// Counts of a request's contents other than time series.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RequestContents {
-    /// How many metadata entries it has.
+    /// Number of metadata entries.
     pub metadata: usize,
 }
 
@@ -75,7 +75,7 @@ impl<'a> TimeSeries<'a> {
         Some(Self { bytes: request.get(start..end)?, offset: start })
     }
 
-    /// Where this time series lies in its request: first byte and the byte behind the last.
+    /// Returns the start and end offsets of this time series in its request.
     pub fn range(&self) -> (u32, u32) {
         let narrow = |n: usize| u32::try_from(n).expect("a request is limited to less than 4 GiB");
         (narrow(self.offset), narrow(self.offset + self.bytes.len()))
@@ -95,8 +95,8 @@ impl<'a> TimeSeries<'a> {
         }
     }
 
-    /// Collects the labels, sorted by name, into a buffer that the caller reuses. The specification asks senders to
-    /// sort them, but vmagent does not, and Prometheus accepts any order.
+    /// Collects the labels, sorted by name, into a buffer that the caller reuses. The specification requires
+    /// clients to sort them, but vmagent does not, and Prometheus accepts any order.
     pub fn labels_into(&self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<(), WireError> {
         labels.clear();
         let mut fields = Fields::new(self.bytes, self.offset);
@@ -135,7 +135,7 @@ impl<'a> TimeSeries<'a> {
 }
 
 impl TimeSeries<'_> {
-    /// Calls `visit` with each native histogram, or with what is wrong with it.
+    /// Calls `visit` with each native histogram, or with its validation error.
     pub fn walk_histograms(
         &self,
         mut visit: impl FnMut(TimestampMs, Result<Histogram, InvalidHistogram>),
@@ -152,7 +152,7 @@ impl TimeSeries<'_> {
         Ok(())
     }
 
-    /// Calls `visit` with each exemplar, or with what is wrong with it.
+    /// Calls `visit` with each exemplar, or with its validation error.
     pub fn walk_exemplars(
         &self,
         mut visit: impl FnMut(Result<Exemplar, InvalidLabels>),
@@ -184,8 +184,8 @@ pub fn walk_metadata(request: &[u8], mut visit: impl FnMut(MetricMetadata)) -> R
     Ok(())
 }
 
-/// Where the labels end that a series begins with and whose messages are shorter than 128 bytes: nearly
-/// always, all that it has.
+/// Returns the end offset of the leading labels whose messages are shorter than 128 bytes. Nearly always,
+/// these are all of a series' labels.
 fn short_labels_end(series: &[u8]) -> usize {
     let mut end = 0;
     while let [TAG_1_BYTES, len @ 0..0x80, rest @ ..] = &series[end..]
@@ -196,8 +196,8 @@ fn short_labels_end(series: &[u8]) -> usize {
     end
 }
 
-/// Appends these short labels, if each is a name and a value and nothing else. What surrounds the texts is
-/// ASCII, so one check finds any text that is not UTF-8.
+/// The fast path for short labels. Appends them if each consists of exactly a name and a value. The bytes
+/// around the strings are ASCII, so one UTF-8 check covers all strings.
 fn short_labels_into<'a>(bytes: &'a [u8], labels: &mut Vec<(&'a str, &'a str)>) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     let mut at = 0;
@@ -312,7 +312,7 @@ mod tests {
     use proptest::prelude::*;
     use prost::Message;
 
-    /// The same messages as prost sees them: the oracle.
+    /// The same messages for prost, which is the oracle.
     #[derive(Clone, PartialEq, Message)]
     struct PbRequest {
         #[prost(message, repeated, tag = "1")]
@@ -375,7 +375,7 @@ mod tests {
     }
 
     fn any_request() -> impl Strategy<Value = PbRequest> {
-        // Some too long for the way that short labels take.
+        // Some labels are too long for the fast path.
         let label = ("\\PC{0,9}", "\\PC{0,9}|\\PC{90,130}").prop_map(|(name, value)| PbLabel { name, value });
         let sample = (any::<i64>(), any::<u64>())
             .prop_map(|(timestamp, bits)| PbSample { value: f64::from_bits(bits), timestamp });

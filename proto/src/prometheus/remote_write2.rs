@@ -1,7 +1,8 @@
-//! Prometheus remote-write 2.0 (`io.prometheus.write.v2.Request`), walked in place.
+//! A zero-copy decoder for Prometheus remote-write 2.0 (`io.prometheus.write.v2.Request`).
 //!
-//! A request stores each text once, as a symbol, and series refer to symbols by number. As in
-//! [`remote_write`](super::remote_write), nothing is copied. Only `senders/remote_write.rs` reads start timestamps.
+//! A request stores each string once, as a symbol, and series refer to symbols by number. As in
+//! [`remote_write`](super::remote_write), nothing is copied. Only `decoders/remote_write.rs` reads start
+//! timestamps.
 //!
 //! Source: `prompb/io/prometheus/write/v2/types.proto` of Prometheus.
 
@@ -16,9 +17,10 @@ use super::remote_write::{SeriesContents, walk_sample};
 use crate::WireError;
 use crate::fields::{Field, Fields};
 
-/// In an answer of Saturn: samples that relabel rules dropped, or that came from the standby of an HA pair.
+/// Saturn's response header with the number of samples that relabel rules dropped, or that came from the
+/// standby of an HA pair.
 pub const DROPPED_HEADER: &str = "x-saturn-samples-dropped";
-/// In an answer, what was written: samples, histograms, exemplars.
+/// The response headers with the numbers of written samples, histograms and exemplars.
 pub const WRITTEN_HEADERS: [&str; 3] = [
     "x-prometheus-remote-write-samples-written",
     "x-prometheus-remote-write-histograms-written",
@@ -35,7 +37,7 @@ const HISTOGRAMS: u64 = 3;
 const EXEMPLARS: u64 = 4;
 const METADATA: u64 = 5;
 
-/// Most labels of a series: far more than are admitted.
+/// Maximum number of labels that are decoded for a series, far more than are admitted.
 const LABELS_MAX: usize = 1000;
 
 /// Kinds of metrics whose series have suffixes: histogram, gauge histogram, summary.
@@ -61,7 +63,7 @@ struct PbMetadataRefs {
     unit_ref: u32,
 }
 
-/// Where the texts of a request are, by number.
+/// The symbol table of a request: the byte range of each string, by number.
 #[derive(Debug)]
 pub struct Symbols(Vec<(u32, u32)>);
 
@@ -98,14 +100,14 @@ impl Symbols {
         match self.0.get(number as usize) {
             Some((start, end)) => Ok(std::str::from_utf8(&request[*start as usize..*end as usize])
                 .expect("symbols were checked when they were found")),
-            // A request without symbols means the empty one, too.
+            // Symbol 0 is the empty string even in a request without symbols.
             None if number == 0 => Ok(""),
             None => Err(format!("symbol {number} of {} is missing", self.0.len())),
         }
     }
 }
 
-/// One `TimeSeries` of a request: a slice of the request that is walked when asked.
+/// One `TimeSeries` of a request, as a slice that is decoded on demand.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeSeries2<'a> {
     request: &'a [u8],
@@ -114,7 +116,7 @@ pub struct TimeSeries2<'a> {
     offset: usize,
 }
 
-/// What a series says about its metric.
+/// The metadata that a series carries for its metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Metadata2<'a> {
     metric: &'a str,
@@ -124,7 +126,7 @@ pub struct Metadata2<'a> {
 }
 
 impl Metadata2<'_> {
-    /// The metadata.
+    /// Converts it to owned metadata.
     pub fn to_model(self) -> MetricMetadata {
         let kind = u64::try_from(self.kind).map_or(MetricType::Unknown, MetricType::from_number);
         let [metric, help, unit] = [self.metric, self.help, self.unit].map(str::to_owned);
@@ -132,10 +134,11 @@ impl Metadata2<'_> {
     }
 }
 
-/// Calls `visit` with each time series of an (uncompressed) request, and with its place among them.
+/// Calls `visit` with the index and the content of each time series of an (uncompressed) request.
 ///
 /// # Errors
-/// [`WireError::Malformed`] where the bytes are no `Request`.
+///
+/// [`WireError::Malformed`] if the bytes are not a `Request`.
 pub fn walk_request2<'a>(
     request: &'a [u8],
     symbols: &'a Symbols,
@@ -158,7 +161,7 @@ impl<'a> TimeSeries2<'a> {
         Some(Self { request, symbols, bytes: request.get(start..end)?, offset: start })
     }
 
-    /// Where this time series lies in its request: first byte and the byte behind the last.
+    /// Returns the start and end offsets of this time series in its request.
     pub fn range(&self) -> (u32, u32) {
         let narrow = |n: usize| u32::try_from(n).expect("a request is limited to less than 4 GiB");
         (narrow(self.offset), narrow(self.offset + self.bytes.len()))
@@ -167,7 +170,8 @@ impl<'a> TimeSeries2<'a> {
     /// Collects the labels, sorted by name, into a buffer that the caller reuses.
     ///
     /// # Errors
-    /// If the message is malformed. The inner error names what is wrong with this series alone.
+    ///
+    /// If the message is malformed. The inner error concerns only this series.
     pub fn labels_into(&self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<Result<(), String>, WireError> {
         labels.clear();
         let mut refs = Vec::new();
@@ -225,7 +229,7 @@ impl<'a> TimeSeries2<'a> {
         Ok(contents)
     }
 
-    /// Calls `visit` with each native histogram, or with what is wrong with it.
+    /// Calls `visit` with each native histogram, or with its validation error.
     pub fn walk_histograms(
         &self,
         mut visit: impl FnMut(TimestampMs, Result<Histogram, InvalidHistogram>),
@@ -246,9 +250,10 @@ impl<'a> TimeSeries2<'a> {
         })
     }
 
-    /// What the series says about the metric of these labels, if it says anything.
+    /// Returns the series' metadata for the metric of these labels, if it has any.
     ///
     /// # Errors
+    ///
     /// As [`TimeSeries2::labels_into`].
     pub fn metadata(
         &self,
@@ -347,7 +352,7 @@ mod tests {
 
     type Found = (Vec<(String, String)>, Vec<(i64, f64)>, Vec<Option<Exemplar>>, Option<MetricMetadata>);
 
-    /// Everything of a request, and what is wrong with single series.
+    /// Decodes a whole request, with a separate result for each series.
     fn walked(request: &[u8]) -> Result<Vec<Result<Found, String>>, WireError> {
         let symbols = Symbols::of(request)?;
         let (mut labels, mut all) = (Vec::new(), Vec::new());

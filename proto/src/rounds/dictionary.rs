@@ -1,4 +1,5 @@
-//! The series of a round. Labels that all of them have are held once, so that the rest can be shared between targets of one kind.
+//! Dictionaries, which hold the series of a collection. Labels that all series have are stored once, so that
+//! the rest can be shared between targets of one kind.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,43 +15,43 @@ use crate::WireError;
 const TRACKED: u8 = 1;
 const NEW_METADATA: u8 = 2;
 const SAME_METADATA: u8 = 4;
-/// Memory of a series without its texts, roughly.
+/// Approximate memory of a series without its strings.
 const SERIES_BYTES: usize = 160;
 
 /// One entry of a dictionary.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Series {
-    /// With the name of the metric.
+    /// The labels, including the metric name.
     pub labels: Labels,
-    /// What is known about the metric.
+    /// The metadata of the metric.
     pub metadata: Option<Arc<MetricMetadata>>,
     /// Whether it gets a stale marker when it vanishes.
     pub is_tracked: bool,
 }
 
 impl Series {
-    /// One that is tracked, without metadata.
+    /// Creates a tracked series without metadata.
     pub fn new(labels: Labels) -> Self {
         Self { labels, metadata: None, is_tracked: true }
     }
 }
 
-/// See the module's description.
+/// The series of a collection, in the order of its values. A hash of its content identifies it.
 #[derive(Debug)]
 pub struct Dictionary {
     id: u128,
     pub(super) common: Labels,
-    /// Without the common labels.
+    /// The series without the common labels.
     pub(super) entries: Box<[Arc<Series>]>,
 }
 
 impl Dictionary {
-    /// Of these series, in their order.
+    /// Creates a dictionary of these series, in their order.
     pub fn new(series: Vec<Series>) -> Self {
         Self::sharing(series, &mut HashSet::new())
     }
 
-    /// The same, with entries from a pool where it has equal ones. The others are added to it.
+    /// Creates a dictionary that reuses equal entries from `pool`, and adds its other entries to it.
     pub fn sharing(series: Vec<Series>, pool: &mut HashSet<Arc<Series>>) -> Self {
         let first = series.first().map(|first| first.labels.clone()).unwrap_or_default();
         let is_common =
@@ -74,12 +75,12 @@ impl Dictionary {
         Self { id: xxh3_128(&unnamed.to_bytes()), ..unnamed }
     }
 
-    /// The hash of its bytes.
+    /// Returns the dictionary's id, which is the hash of its encoding.
     pub fn id(&self) -> u128 {
         self.id
     }
 
-    /// All labels of the series at some place, sorted.
+    /// Returns all labels of the series at index `at`, sorted.
     pub(super) fn labels(&self, at: usize) -> impl Iterator<Item = (&str, &str)> {
         let (mut own, mut common) =
             (self.entries[at].labels.iter().peekable(), self.common.iter().peekable());
@@ -90,7 +91,7 @@ impl Dictionary {
         })
     }
 
-    /// The series at some place, with all of its labels.
+    /// Returns the series at index `at`, with all of its labels.
     pub fn series(&self, at: usize) -> Series {
         let labels = Labels::from_pairs(self.labels(at)).expect("each name comes once");
         Series { labels, ..Series::clone(&self.entries[at]) }
@@ -106,7 +107,7 @@ impl Dictionary {
         self.entries.chunk_by(|a, b| a.metadata == b.metadata).filter_map(|run| run[0].metadata.as_deref())
     }
 
-    /// As it is stored and sent.
+    /// Encodes the dictionary for the spool and the compact protocol.
     pub fn to_bytes(&self) -> Vec<u8> {
         let (mut out, mut before) = (Vec::new(), &None);
         put_varint(&mut out, self.entries.len() as u64);
@@ -127,7 +128,7 @@ impl Dictionary {
         out
     }
 
-    /// About how much memory these bytes take once they are read.
+    /// Estimates the memory that an encoded dictionary takes once it is decoded.
     pub(super) fn size_bytes(bytes: &[u8]) -> Result<usize, WireError> {
         Ok(bytes.len() + (Reader::new(bytes).count()? + 1) * SERIES_BYTES)
     }

@@ -1,4 +1,4 @@
-//! The numbers and texts that rows and dictionaries consist of.
+//! Reads and writes the varints and strings that rows and dictionaries consist of.
 
 use saturn_model::Labels;
 use saturn_model::varint::{put_varint, take_varint, unzigzag};
@@ -36,7 +36,7 @@ impl<'a> Reader<'a> {
         self.number().map(unzigzag)
     }
 
-    /// Of things that each take a byte at least.
+    /// Reads a count of items that each take at least one byte.
     pub(super) fn count(&mut self) -> Result<usize, WireError> {
         let count = usize::try_from(self.number()?).ok().filter(|count| *count <= self.bytes.len());
         count.ok_or_else(|| self.malformed("invalid length"))

@@ -1,4 +1,5 @@
-//! Rounds as requests of remote-write. The labels of a series are written once for all rounds in a row that have its dictionary.
+//! Encodes collections as remote-write requests. The labels of a series are written once for all consecutive
+//! collections with the same dictionary.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use crate::prometheus::histogram::PbHistogram;
 use crate::prometheus::notes::PbExemplar;
 use crate::prometheus::remote_write::{put_bytes, put_metadata};
 
-/// Rounds of one source that follow each other with the same dictionary. So the samples of each series stay in their order.
+/// Groups consecutive collections of one source that have the same dictionary. The samples of each series
+/// keep their order.
 fn runs(rounds: &[Round]) -> Vec<Vec<&Round>> {
     let (mut runs, mut latest): (Vec<Vec<&Round>>, _) = (Vec::new(), HashMap::<u64, usize>::new());
     for round in rounds {
@@ -94,14 +96,14 @@ fn exemplars<'a>(run: &[&'a Round], at: usize) -> impl Iterator<Item = &'a Exemp
     run.iter().filter_map(move |round| round.detail(at)).flat_map(|detail| &detail.exemplars)
 }
 
-/// The places of the series that have something to send.
+/// Returns the indexes of the series that have a sample or an exemplar.
 fn places(run: &[&Round]) -> impl Iterator<Item = usize> {
     (0..run[0].values.len()).filter(|at| {
         run.iter().any(|round| !is_absent(round.values[*at])) || exemplars(run, *at).next().is_some()
     })
 }
 
-/// A `prometheus.WriteRequest`.
+/// Encodes a `prometheus.WriteRequest`.
 pub fn remote_write_1(rounds: &[Round]) -> Vec<u8> {
     let mut out = Vec::new();
     for run in runs(rounds) {
@@ -125,13 +127,14 @@ pub fn remote_write_1(rounds: &[Round]) -> Vec<u8> {
     out
 }
 
-/// The texts of a request of 2.0, and their numbers.
+/// The symbol table of a remote-write 2.0 request that is being built.
 #[derive(Default)]
 struct Symbols<'a> {
     numbers: HashMap<&'a str, u32>,
     out: Vec<u8>,
-    /// Targets of one kind share their entries, and differ in the values of their common labels. So the texts of an entry are looked up once
-    /// for each set of common names: by the number of that set, this says where they are in `references`.
+    /// Targets of one kind share their entries, and differ in the values of their common labels. So the
+    /// strings of an entry are looked up once for each set of common label names. This maps the set's number
+    /// and the entry to a range in `references`.
     entries: HashMap<(usize, *const Series), Range<usize>>,
     references: Vec<Reference>,
     common_names: HashMap<Vec<&'a str>, usize>,
@@ -140,11 +143,11 @@ struct Symbols<'a> {
 #[derive(Clone, Copy)]
 enum Reference {
     Symbol(u32),
-    /// The value of the common label at this place.
+    /// The value of the common label at this index.
     Common(u32),
 }
 
-/// Of a dictionary: the number of the set of its common names, and their values with the symbols of these.
+/// A dictionary's common labels: the number of their set of names, and their values with the symbol of each.
 struct Common<'a>(usize, Vec<(&'a str, u64)>);
 
 impl<'a> Symbols<'a> {
@@ -204,11 +207,11 @@ impl<'a> Symbols<'a> {
     }
 }
 
-/// An `io.prometheus.write.v2.Request`.
+/// Encodes an `io.prometheus.write.v2.Request`.
 pub fn remote_write_2(rounds: &[Round]) -> Vec<u8> {
     let mut out = Vec::with_capacity(rounds.iter().map(|round| 40 * round.values.len()).sum());
     let mut symbols = Symbols::default();
-    // Enough for a host.
+    // Enough capacity for the metrics of a host.
     symbols.numbers.reserve(800);
     symbols.entries.reserve(800);
     symbols.number("");

@@ -1,4 +1,4 @@
-//! A round as bytes, without its dictionary. Every bit of every value survives.
+//! Encodes a collection as a row: its timestamp and values, without its dictionary. The encoding is lossless.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use super::reader::{Reader, put_bytes};
 use super::{Detail, Round};
 use crate::WireError;
 
-/// Most values are whole numbers of ones, thousandths or millionths. The lowest two bits say which, or that eight bytes follow.
+/// Most values are integer multiples of 1, 0.001 or 0.000001. The lowest two bits select the scale, or say
+/// that eight raw bytes follow.
 const SCALES: [f64; 3] = [1.0, 1e3, 1e6];
 const EIGHT_BYTES: u8 = 3;
 
@@ -34,7 +35,8 @@ fn take_value(reader: &mut Reader<'_>) -> Result<f64, WireError> {
 }
 
 impl Round {
-    /// Its time and its samples. A value that is the same in `before`, or 0 where that has none, takes one bit.
+    /// Encodes the timestamp and the samples. A value takes one bit if it equals the one in `before`, or is 0
+    /// where `before` has none.
     pub fn row(&self, before: &[f64]) -> Vec<u8> {
         let mut out = Vec::with_capacity(16 + 4 * self.values.len());
         put_varint(&mut out, zigzag(self.time_ms));
@@ -64,9 +66,10 @@ impl Round {
         out
     }
 
-    /// Inverse of [`Self::row`].
+    /// Decodes the output of [`Self::to_row`].
     ///
     /// # Errors
+    ///
     /// If the bytes are damaged.
     pub fn of_row(dictionary: Arc<Dictionary>, row: &[u8], before: &[f64]) -> Result<Self, WireError> {
         let (mut reader, count) = (Reader::new(row), dictionary.entries.len());

@@ -1,4 +1,5 @@
-//! The JSON of collectd's `write_http`. Series have the names that collectd's own Prometheus page gives them.
+//! Decoder for the JSON of collectd's `write_http`. Series get the names that collectd's own Prometheus
+//! endpoint gives them.
 
 use saturn_model::MetricType;
 use serde::Deserialize;

@@ -1,4 +1,4 @@
-//! Datadog's series: version 1 and 2 as JSON, and version 2 as the protobuf of its agent.
+//! Decoder for Datadog series: versions 1 and 2 as JSON, and version 2 as the protobuf of its agent.
 
 use prost::Message;
 use saturn_model::MetricType;
@@ -20,7 +20,7 @@ struct Body<'a> {
     series: &'a RawValue,
 }
 
-/// Of both versions. Clients write `null` for what they do not have.
+/// A series of either version. Clients write `null` for absent fields.
 #[derive(Default, Deserialize)]
 struct Series {
     metric: String,
@@ -58,7 +58,7 @@ struct PbSeries {
     metric: String,
     #[prost(string, repeated, tag = "3")]
     tags: Vec<String>,
-    /// Its fields are those of remote-write, in seconds.
+    /// The points have the fields of a remote-write sample, with timestamps in seconds.
     #[prost(message, repeated, tag = "4")]
     points: Vec<crate::prometheus::remote_read::PbSample>,
     #[prost(int32, tag = "5")]

@@ -1,4 +1,4 @@
-//! Compressed bodies. The size that one announces is not trusted: reading ends at the limit.
+//! Decompression of request bodies. A body's announced size is not trusted: reading stops at the limit.
 
 use std::io::Read;
 
@@ -8,15 +8,15 @@ use saturn_model::TakenMemory;
 use super::points::DecodeError;
 use crate::{WireError, snappy};
 
-/// Bytes that are unpacked between two looks at the limit and the memory.
+/// Bytes that are decompressed between two checks of the size limit and the memory budget.
 const STEP: u64 = 256 << 10;
 /// A zstd frame may refer back by 2^25 bytes, which its decoder must hold.
 const ZSTD_WINDOW_LOG_MAX: u32 = 25;
 
-/// How a body is compressed.
+/// The compression of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// Not at all.
+    /// No compression.
     Identity,
     /// gzip.
     Gzip,
@@ -29,7 +29,7 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// By its name in HTTP and gRPC.
+    /// Returns the encoding with this name in HTTP and gRPC.
     pub fn named(name: &str) -> Option<Self> {
         Some(match name.to_ascii_lowercase().as_str() {
             "" | "identity" => Self::Identity,
@@ -41,10 +41,11 @@ impl Encoding {
         })
     }
 
-    /// The body as it was before. `memory` grows with it.
+    /// Decompresses a body, and grows `memory` by its size.
     ///
     /// # Errors
-    /// If it is damaged or has more than `bytes_max`, or if there is no memory.
+    ///
+    /// If the body is damaged or decompresses to more than `bytes_max`, or if there is no memory.
     pub fn unpack(self, body: &[u8], bytes_max: usize, memory: &TakenMemory) -> Result<Vec<u8>, DecodeError> {
         let damaged =
             |error| WireError::Invalid(format!("the body is not valid {self:?}: {error}").to_lowercase());

@@ -1,4 +1,4 @@
-//! Graphite's plaintext: `path[;tag=value...] value [seconds]`.
+//! Decoder for Graphite's plaintext protocol: `path[;tag=value...] value [seconds]`.
 
 use super::points::{DecodeError, Point, Points, ms_of_seconds};
 use super::tags::Tags;
@@ -18,7 +18,7 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
             .ok()
             .filter(|time: &f64| time.is_finite())
             .ok_or("invalid timestamp")?;
-        // collectd begins each counter so.
+        // collectd sends NaN as the first value of each counter.
         if value.is_nan() {
             points.refusals.ignored += 1;
             return Ok(());

@@ -1,13 +1,15 @@
-//! Influx line protocol: `measurement[,tag=value...] field=value[,field=value...] [timestamp]`. It takes and refuses what InfluxDB does.
+//! Decoder for the Influx line protocol:
+//! `measurement[,tag=value...] field=value[,field=value...] [timestamp]`. It accepts and rejects the same
+//! lines as InfluxDB.
 
 use std::borrow::Cow;
 
 use super::points::{DecodeError, Point, Points, Skip, ms_by_size, unparsed, utf8};
 use super::tags::{Rank, Tags};
 
-/// Tags of a line, and fields.
+/// Maximum number of tags, and of fields, in a line.
 const PARTS_MAX: usize = 10_000;
-/// InfluxDB's limit. A quote that is not closed takes no more than this with it.
+/// InfluxDB's limit for strings. An unclosed quote consumes at most this many bytes.
 const STRING_BYTES_MAX: usize = 64 << 10;
 
 /// One line. A field without a number is a string.
@@ -19,7 +21,8 @@ struct Line<'a> {
     time: Option<i64>,
 }
 
-/// What is left of a body. It is not cut into lines first, because strings may have line breaks.
+/// A parser over the rest of a body. The body is not split into lines first, because strings may contain line
+/// breaks.
 struct Rest<'a>(&'a [u8]);
 
 pub(super) fn decode(
@@ -63,7 +66,7 @@ impl Line<'_> {
         }
         self.tags.iter().for_each(|(key, value)| tags.push_tag(&points.settings, key, value));
         let shared = tags.len();
-        // Of a field that comes twice, the last one counts.
+        // If a field occurs twice, the last value wins.
         self.fields.sort_by(|a, b| a.0.cmp(&b.0));
         for (field, value) in self.fields.chunk_by(|a, b| a.0 == b.0).filter_map(<[_]>::last) {
             let Some(value) = value else {
@@ -92,7 +95,7 @@ impl<'a> Rest<'a> {
         matches!(self.0.first(), None | Some(b'\n'))
     }
 
-    /// The text up to a comma, a blank or `end`, without its escapes. `missing` is the error if it is empty.
+    /// Parses and unescapes a token up to a comma, a blank or `end`. `missing` is the error if it is empty.
     fn word(&mut self, end: u8, missing: &str) -> Result<Cow<'a, str>, Skip> {
         let (mut len, mut is_escaped) = (0, false);
         loop {
@@ -112,7 +115,7 @@ impl<'a> Rest<'a> {
         }
     }
 
-    /// Goes behind the closing quote.
+    /// Skips a string, including its closing quote.
     fn string(&mut self) -> Result<(), Skip> {
         let mut len = 0;
         loop {

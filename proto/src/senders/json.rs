@@ -1,4 +1,5 @@
-//! Plain JSON for home-grown agents, the records of prometheus-kafka-adapter, and what all decoders of JSON share.
+//! Decoders for plain JSON from custom agents and for the records of prometheus-kafka-adapter, with helpers
+//! for all JSON decoders.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ use serde_json::value::RawValue;
 use super::points::{DecodeError, Point, Points, Skip, ms_by_size, ms_of_seconds};
 use super::tags::{Rank, Tags};
 
-/// One item of a list. In memory it can take many times as much.
+/// Maximum size of one list item. In memory it can take many times as much.
 pub(super) const ITEM_BYTES_MAX: usize = 1 << 20;
 
-/// Decodes the items of the list `name` one by one, so that a bad one costs only itself.
+/// Decodes the items of the list `name` one by one, so that an invalid item does not affect the others.
 pub(super) fn each_item<'a, T: Deserialize<'a>>(
     (name, list): (&str, &'a RawValue),
     points: &mut Points,
@@ -37,7 +38,7 @@ fn parse<'a, T: Deserialize<'a>>(item: &'a [u8]) -> Result<T, Skip> {
     serde_json::from_slice(item).map_err(Skip::because)
 }
 
-/// Gives the items of a list to a function, while that says yes.
+/// A serde visitor that passes the items of a list to a function, until that returns false.
 struct Items<F>(F);
 
 impl<'a, F: FnMut(&'a RawValue) -> bool> Visitor<'a> for Items<F> {

@@ -1,4 +1,4 @@
-//! Protobuf messages, read in place by the numbers of their fields. A field that is absent reads as 0 or as empty.
+//! Zero-copy access to protobuf messages by field number. An absent field reads as 0 or as empty.
 
 use saturn_model::varint::{take_varint, unzigzag};
 
@@ -11,7 +11,7 @@ pub(super) enum Item<'a> {
     #[default]
     Absent,
     Number(u64),
-    /// With its place in the request.
+    /// Bytes, with their offset in the request.
     Bytes(&'a [u8], usize),
 }
 
@@ -91,7 +91,7 @@ impl<'a> Item<'a> {
         })
     }
 
-    /// The same of varints.
+    /// Returns up to `max` items of a repeated varint field, packed or not.
     pub(super) fn varint_list(self, wanted: u64, max: usize) -> Result<Vec<u64>, WireError> {
         self.list(wanted, max, take_varint)
     }

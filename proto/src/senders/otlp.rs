@@ -1,7 +1,9 @@
-//! OpenTelemetry's metrics, translated as Prometheus's own receiver does it. But a point that cannot be translated costs only itself.
+//! Decoder for OpenTelemetry metrics. It translates them as Prometheus's own receiver does, except that a
+//! point that cannot be translated does not affect the others.
 //!
-//! This file goes through resources, scopes and metrics. `names.rs` and `attributes.rs` make labels, `data_points.rs` samples. JSON is turned into
-//! protobuf first (`json.rs`), whose table also names the fields behind the numbers here.
+//! This file iterates over resources, scopes and metrics. `names.rs` and `attributes.rs` produce labels, and
+//! `data_points.rs` produces samples. JSON is converted to protobuf first (`json.rs`), whose table also names
+//! the field numbers that are used here.
 
 pub(super) mod answer;
 mod attributes;
@@ -22,9 +24,9 @@ use data_points::{Metric, Shape};
 
 /// Attributes of a resource that become `job` and `instance`.
 const IDENTIFYING: [&str; 3] = ["service.namespace", "service.name", "service.instance.id"];
-/// Half of the time for which a query looks back.
+/// Interval between `target_info` samples: half of the query look-back.
 const TARGET_INFO_EVERY_MS: usize = 150_000;
-/// A day of them: one point with a wrong time must not make millions.
+/// At most a day of `target_info` samples, so that one point with a wrong timestamp does not create millions.
 const TARGET_INFOS_MAX: usize = 576;
 const DELTA: u64 = 1;
 const CUMULATIVE: u64 = 2;
@@ -56,7 +58,8 @@ struct Reader<'a> {
     points: &'a mut Points,
 }
 
-/// An attribute of a resource or a scope that makes no label is left out: all of their points would go with it.
+/// Ignores the rejection of a resource or scope attribute that cannot become a label. Otherwise all of its
+/// points would be lost.
 fn unless_refused(outcome: Result<(), Skip>) -> Result<(), DecodeError> {
     if let Err(Skip::Failed(error)) = outcome { Err(error) } else { Ok(()) }
 }
@@ -99,7 +102,8 @@ impl Reader<'_> {
         Ok(Some(labels))
     }
 
-    /// Adds `target_info` for the time of the points from `first` on, unless the request has it already.
+    /// Adds `target_info` for the time range of the points from `first` on, unless the request has it
+    /// already.
     fn target_info(
         &mut self,
         (labels, first): (String, usize),

@@ -1,4 +1,4 @@
-//! What all decoders make: samples with their labels, what is said about metrics, and what was left out.
+//! The output of all decoders: samples with their labels, metric metadata, and rejected input.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -12,20 +12,20 @@ use super::settings::Settings;
 use super::tags::Tags;
 use crate::WireError;
 
-/// How many refusals are named.
+/// Maximum number of rejections whose message is kept.
 const NAMED_MAX: usize = 10;
-/// A refusal counts as so many bytes, so that a body of nothing else ends early.
+/// Each rejection counts as this many bytes, so that decoding a body of only invalid lines stops early.
 const REFUSAL_BYTES: usize = 1024;
-/// Memory is taken from the node's budget in such steps.
+/// Memory is reserved from the node's budget in steps of this size.
 const MEMORY_STEP: usize = 64 << 10;
 
-/// Why nothing of a body is stored.
+/// Error for a body of which nothing is stored.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// It must not be sent again.
+    /// The body is invalid, and the client must not retry.
     #[error(transparent)]
     Wire(#[from] WireError),
-    /// It may be sent again later.
+    /// The node is short of memory, and the client may retry later.
     #[error(transparent)]
     OutOfMemory(#[from] OutOfMemory),
 }
@@ -36,11 +36,11 @@ impl From<serde_json::Error> for DecodeError {
     }
 }
 
-/// Why a decoder leaves a line or a point.
+/// The reason why a decoder skips a line or a point.
 pub(super) enum Skip {
-    /// This one makes no sense.
+    /// Only this item is invalid.
     Refused(String),
-    /// Nothing of the body is stored.
+    /// The whole body fails.
     Failed(DecodeError),
 }
 
@@ -68,12 +68,12 @@ impl Skip {
     }
 }
 
-/// Of a sample.
+/// The value of a sample.
 #[derive(Clone, Debug)]
 pub enum Value {
     /// A number, or a stale marker.
     Float(f64),
-    /// A native histogram that was checked.
+    /// A validated native histogram.
     Histogram(Arc<Histogram>),
 }
 
@@ -86,69 +86,71 @@ impl Value {
         }
     }
 
-    /// Whether it says that its series has ended.
+    /// Returns whether the value is a stale marker.
     pub fn is_stale(&self) -> bool {
         is_stale_nan(self.sum())
     }
 }
 
-/// What a value has to do with those before it.
+/// The temporality of a value: how it relates to the earlier values of its series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
-    /// Nothing that is known.
+    /// No known relation, as for a gauge.
     #[default]
     Plain,
-    /// It has counted from 0 since its start time.
+    /// The value has accumulated from 0 since its start timestamp.
     Total,
-    /// It is to be added to the total. Deltas with another number, a hash of a histogram's bounds, begin a new total.
+    /// The value is to be added to a running total. The number is a hash of a histogram's bounds, and a delta
+    /// with another hash starts a new total.
     Delta(u32),
 }
 
 /// One sample, or only exemplars.
 #[derive(Clone, Debug, Default)]
 pub struct Point {
-    /// Unix milliseconds.
+    /// The timestamp, in Unix milliseconds.
     pub time_ms: i64,
-    /// Since when it counts; 0 if that is not known.
+    /// The start timestamp, or 0 if it is unknown.
     pub start_ms: i64,
-    /// `None`: there are only exemplars.
+    /// The value, or `None` if the point has only exemplars.
     pub value: Option<Value>,
-    /// See [`Kind`].
+    /// How the value relates to earlier ones.
     pub kind: Kind,
-    /// Single observations behind it.
+    /// The point's exemplars.
     pub exemplars: Vec<Exemplar>,
 }
 
 impl Point {
-    /// A number at a time.
+    /// Creates a float point.
     pub fn float(time_ms: i64, value: f64) -> Self {
         Self { time_ms, value: Some(Value::Float(value)), ..Self::default() }
     }
 }
 
-/// What was left out of a body.
+/// The lines and points of a body that were skipped.
 #[derive(Clone, Debug, Default)]
 pub struct Refusals {
-    /// Lines and points that make no sense.
+    /// Number of invalid lines and points.
     pub count: usize,
-    /// Why, for the first ones.
+    /// The error messages of the first ones.
     pub texts: Vec<String>,
-    /// What is no error and no sample either: texts, events, missing values.
+    /// Number of items that are neither errors nor samples: strings, events and missing values.
     pub ignored: usize,
 }
 
-/// See the module's description. A small body can stand for endless labels, so its size has a limit.
+/// The decoded points of one request. Its size is limited, because a small body can expand to arbitrarily
+/// many labels.
 #[derive(Debug)]
 pub struct Points {
-    /// Of the tenant.
+    /// The tenant's ingest settings.
     pub settings: Arc<Settings>,
-    /// The time of samples that come without one.
+    /// The timestamp for samples that have none.
     pub now_ms: i64,
-    /// By the name of the metric.
+    /// Metadata by metric name.
     pub metadata: BTreeMap<String, MetricMetadata>,
-    /// What was left out.
+    /// The items that were skipped.
     pub refusals: Refusals,
-    /// Canonical encodings, one after the other.
+    /// The canonical label encodings, concatenated.
     labels: String,
     points: Vec<(Range<usize>, Point)>,
     bytes: usize,
@@ -157,7 +159,7 @@ pub struct Points {
 }
 
 impl Points {
-    /// None yet. They may grow to `bytes_max`, and `memory` with them.
+    /// Creates an empty set of points. It may grow to `bytes_max`, and `memory` grows with it.
     pub fn new(settings: Arc<Settings>, now_ms: i64, (bytes_max, memory): (usize, TakenMemory)) -> Self {
         let (metadata, refusals, labels, points) = Default::default();
         Self { settings, now_ms, metadata, refusals, labels, points, bytes: 0, bytes_max, memory }
@@ -168,12 +170,12 @@ impl Points {
         self.points.iter().map(|(labels, point)| (&self.labels[labels.clone()], point))
     }
 
-    /// The labels of the point at some place.
+    /// Returns the labels of the point at index `at`.
     pub fn labels(&self, at: usize) -> &str {
         &self.labels[self.points[at].0.clone()]
     }
 
-    /// About how much memory they take.
+    /// Returns the approximate memory that the points take.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -181,7 +183,8 @@ impl Points {
     /// Adds a point with the canonical encoding of its labels.
     ///
     /// # Errors
-    /// If there is no room.
+    ///
+    /// If the size limit or the memory budget is exceeded.
     pub fn push_encoded(&mut self, labels: &str, point: Point) -> Result<(), DecodeError> {
         self.charge(labels.len() + size(&point))?;
         self.labels.push_str(labels);
@@ -192,7 +195,8 @@ impl Points {
     /// Sets labels on all points.
     ///
     /// # Errors
-    /// If there is no room. The points must then be discarded.
+    ///
+    /// If the size limit or the memory budget is exceeded. The points must then be discarded.
     pub fn set_labels(&mut self, extra: &ExtraLabels) -> Result<(), DecodeError> {
         if extra.is_empty() {
             return Ok(());
@@ -209,7 +213,7 @@ impl Points {
     }
 
     pub(super) fn push(&mut self, tags: &mut Tags, point: Point) -> Result<(), Skip> {
-        // First: a huge name that many points share must not be copied for ever.
+        // Charge first, so that a huge name that many points share is not copied without bound.
         self.charge(tags.bytes() + size(&point))?;
         if tags.is_full() {
             return Err("it has over 1000 labels, or 16 MiB of them".into());
@@ -220,12 +224,12 @@ impl Points {
         Ok(())
     }
 
-    /// The points from some place on.
+    /// Returns the points from index `from` on.
     pub(super) fn tail(&mut self, from: usize) -> impl Iterator<Item = &mut Point> {
         self.points[from..].iter_mut().map(|(_, point)| point)
     }
 
-    /// What is said about a metric, to be changed.
+    /// Returns a metric's metadata for modification, and creates it if needed.
     pub(super) fn describe(&mut self, metric: &str) -> Result<&mut MetricMetadata, DecodeError> {
         if !self.metadata.contains_key(metric) {
             self.charge(2 * (metric.len() + size_of::<MetricMetadata>()))?;
@@ -236,7 +240,7 @@ impl Points {
         Ok(self.metadata.get_mut(metric).expect("it was just added"))
     }
 
-    /// Notes what became of a line or a point. `name` says which one it is.
+    /// Records the outcome of decoding a line or a point. `name` identifies it in the error message.
     pub(super) fn settle(
         &mut self,
         outcome: Result<(), Skip>,
@@ -277,7 +281,7 @@ impl Points {
         Ok(())
     }
 
-    /// Counts memory, or work that is as much.
+    /// Charges memory, or an equivalent amount of work, against the limits.
     pub(crate) fn charge(&mut self, more: usize) -> Result<(), DecodeError> {
         let (bytes, bytes_max) = (self.bytes + more, self.bytes_max);
         if bytes > bytes_max {
@@ -309,17 +313,18 @@ pub(super) fn utf8(bytes: &[u8]) -> Result<&str, Skip> {
     std::str::from_utf8(bytes).map_err(|_| "it is not UTF-8".into())
 }
 
-/// Names a line, in the words that Telegraf looks for.
+/// Identifies a line in an error message, with the wording that Telegraf looks for.
 pub(super) fn unparsed(line: &[u8]) -> String {
     format!("unable to parse '{:.150}'", String::from_utf8_lossy(line))
 }
 
-/// Whole milliseconds. The nearest double may lie a little below a decimal number, hence the microsecond.
+/// Converts seconds to whole milliseconds. It adds a microsecond, because the nearest float may lie slightly
+/// below a decimal number.
 pub(super) fn ms_of_seconds(seconds: f64) -> i64 {
     (seconds * 1000.0 + 0.001).floor() as i64
 }
 
-/// Milliseconds of a Unix time whose unit only its size tells.
+/// Converts a Unix timestamp to milliseconds, and infers its unit from its magnitude.
 pub(super) fn ms_by_size(time: i64) -> i64 {
     match time.unsigned_abs().checked_ilog10().unwrap_or(0) {
         ..11 => time * 1000,

@@ -1,4 +1,5 @@
-//! Remote-write as points, for requests whose series must be changed on their way. All others are stored from where they lie.
+//! Decodes remote-write into points, for requests whose series must be modified. All other requests take the
+//! zero-copy path.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ struct Series<'a> {
     kind: Kind,
 }
 
-/// Where a series lies in its request.
+/// Returns the byte range of a series in its request.
 fn range(series: Item<'_>) -> Option<(u32, u32)> {
     let Item::Bytes(bytes, offset) = series else { return None };
     Some((offset.try_into().ok()?, (offset + bytes.len()).try_into().ok()?))
@@ -93,7 +94,7 @@ impl Series<'_> {
         }
         tags.truncate(0);
         self.labels.iter().for_each(|(name, value)| tags.push(Rank::Own, name, value));
-        // Early senders of 2.0 have one start time for the whole series.
+        // Early clients of 2.0 send one start timestamp for the whole series.
         let [created] = self.message.get([6])?;
         let start_ms = |own: Item<'_>| if own.number() == 0 { created } else { own }.number().cast_signed();
         let mut invalid = Ok(());

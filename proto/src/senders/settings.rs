@@ -1,4 +1,4 @@
-//! What a tenant decides about the samples that it gets. The keys are those of Prometheus where it has them.
+//! A tenant's ingest settings. The keys are those of Prometheus where it has them.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::prometheus::relabel::Rule;
 
-/// What `recommended` stands for among promoted attributes: the list in Prometheus's guide.
+/// The attributes that `recommended` promotes: the list in Prometheus's guide.
 const RECOMMENDED: [&str; 19] = [
     "service.instance.id",
     "service.name",
@@ -29,13 +29,13 @@ const RECOMMENDED: [&str; 19] = [
     "k8s.statefulset.name",
 ];
 
-/// See the module's description, and `docs/send/settings.md`.
+/// The relabeling, HA deduplication and translation settings of a tenant. See `docs/send/settings.md`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
-    /// Change and drop series.
+    /// Relabel rules that change or drop series.
     pub metric_relabel_configs: Vec<Rule>,
-    /// Senders of which only one counts at a time.
+    /// Deduplication of HA pairs.
     pub ha_pairs: HaPairs,
     /// Whether a counter that has just started gets a sample 0 at its start time.
     pub created_timestamp_zero_ingestion: bool,
@@ -45,15 +45,15 @@ pub struct Settings {
     pub(super) otlp: Otlp,
 }
 
-/// How the samples of a pair of Prometheus servers are told apart.
+/// The settings for deduplicating the samples of an HA pair of Prometheus servers.
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HaPairs {
-    /// Otherwise the samples of all replicas are stored, with all of their labels.
+    /// If false, the samples of all replicas are stored, with all of their labels.
     pub enabled: bool,
-    /// Names the pair.
+    /// The label that identifies the pair.
     pub cluster_label: String,
-    /// Names one of its servers.
+    /// The label that identifies one server of the pair.
     pub replica_label: String,
     /// How far another replica must be ahead to take over.
     #[serde(deserialize_with = "duration")]
@@ -67,10 +67,11 @@ impl Default for HaPairs {
     }
 }
 
-/// Reads a duration of one second to one hour, such as `30s`.
+/// Deserialises a duration of one second to one hour, such as `30s`.
 ///
 /// # Errors
-/// If it is none.
+///
+/// If the string is not such a duration.
 pub fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
     let text = String::deserialize(from)?;
     let parsed =
@@ -79,7 +80,7 @@ pub fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error
     parsed.map(jiff::SignedDuration::unsigned_abs).ok_or_else(wrong)
 }
 
-/// What becomes of values that say how much was added since the last one.
+/// How delta values are handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Deltas {
@@ -89,7 +90,7 @@ pub(super) enum Deltas {
     Refuse,
 }
 
-/// What becomes of dots and other characters that Prometheus's classic names lack.
+/// How dots and other characters that Prometheus's classic names do not allow are handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Names {
@@ -115,7 +116,7 @@ pub(super) struct Otlp {
     pub(super) promote_scope_metadata: bool,
     pub(super) convert_histograms_to_nhcb: bool,
     pub(super) type_and_unit_labels: bool,
-    /// This and the next one are on unless they are set.
+    /// This setting and the next one default to true.
     pub(super) label_name_underscore_sanitization: Option<bool>,
     pub(super) label_name_preserve_multiple_underscores: Option<bool>,
 }

@@ -1,7 +1,8 @@
-//! StatsD and DogStatsD: `name:value[:value...]|type[|@rate][|#tag:value,tag][|T<seconds>]`.
+//! Decoder and aggregator for StatsD and DogStatsD:
+//! `name:value[:value...]|type[|@rate][|#tag:value,tag][|T<seconds>]`.
 //!
-//! Lines are summed up, and each flush makes one sample of each series. Counters and histograms leave as deltas, because other nodes may get
-//! lines of the same series.
+//! Lines are aggregated, and each flush produces one sample for each series. Counters and histograms are
+//! emitted as deltas, because other nodes may receive lines of the same series.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -13,17 +14,18 @@ use super::points::{DecodeError, Kind, Point, Points, Skip, Value, ms_of_seconds
 use super::settings::Deltas;
 use super::tags::Tags;
 
-/// A series is written for so long after its last line.
+/// A series is emitted for this long after its last line.
 const IDLE_MAX_MS: i64 = 5 * 60_000;
 /// Memory of a series without its labels, and of a bucket or a member of a set, roughly.
 const SERIES_BYTES: usize = 200;
 const ENTRY_BYTES: usize = 24;
 /// Eight buckets for each power of two.
 const SCHEMA: i32 = 3;
-/// Observations up to this count as zero, and those above its inverse are refused. So a histogram has at most 4,096 buckets.
+/// Observations up to this count as zero, and those above its inverse are rejected. So a histogram has at
+/// most 4,096 buckets.
 const ZERO_THRESHOLD: f64 = 2.938_735_877_055_719e-39;
 
-/// What `-4|g` means on a line that does not show whose it is.
+/// The StatsD dialect, which decides what `-4|g` means on a line that does not reveal its dialect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
     /// The gauge falls by 4.
@@ -32,11 +34,11 @@ pub enum Dialect {
     Dogstatsd,
 }
 
-/// See the module's description.
+/// Aggregates StatsD lines between flushes.
 #[derive(Debug)]
 pub struct Statsd {
     dialect: Dialect,
-    /// By the canonical encoding of their labels.
+    /// The series by the canonical encoding of their labels.
     series: HashMap<String, Series>,
     bytes: usize,
     bytes_max: usize,
@@ -77,15 +79,17 @@ struct Line<'a> {
 }
 
 impl Statsd {
-    /// Without any series. Once they take `bytes_max` of memory, lines that need more are refused.
+    /// Creates an empty aggregator. Once its series take `bytes_max` of memory, lines that need more are
+    /// rejected.
     pub fn new(dialect: Dialect, bytes_max: usize) -> Self {
         Self { dialect, series: HashMap::new(), bytes: 0, bytes_max, members: RandomState::new() }
     }
 
-    /// Takes in some lines. Only those with a time of their own become points at once.
+    /// Aggregates some lines. Only lines with their own timestamp become points at once.
     ///
     /// # Errors
-    /// If there is no room for these.
+    ///
+    /// If those points exceed the size limit or the memory budget.
     pub fn decode(&mut self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
         let (mut tags, mut labels) = (Tags::default(), String::new());
         points.each_line(body, |line, points| {
@@ -128,10 +132,11 @@ impl Statsd {
         })
     }
 
-    /// Ends an interval: adds a point of each series.
+    /// Ends an interval, and adds one point for each series.
     ///
     /// # Errors
-    /// If there is no room for them.
+    ///
+    /// If the points exceed the size limit or the memory budget.
     pub fn flush(&mut self, points: &mut Points) -> Result<(), DecodeError> {
         for (labels, Series { name, state, .. }) in &mut self.series {
             let (mut value, mut described) = state.take();
@@ -159,7 +164,7 @@ impl<'a> Line<'a> {
     fn parse(text: &'a str, dialect: Dialect, tags: &mut Tags, points: &Points) -> Result<Self, Skip> {
         let (settings, mut sections) = (&points.settings, text.split('|'));
         let (name, values) = sections.next().and_then(|first| first.split_once(':')).ok_or("no value")?;
-        // Telegraf has its tags behind the name.
+        // Telegraf puts its tags after the name.
         let mut parts = name.split(',');
         let name = tags.push_name(settings, parts.next().filter(|name| !name.is_empty()).ok_or("no name")?);
         parts
@@ -194,7 +199,7 @@ impl<'a> Line<'a> {
         })
     }
 
-    /// The state of a new series of its type, if all of its values make sense.
+    /// Validates the line's values, and returns the initial state for a series of its type.
     fn fresh_state(&self) -> Result<State, &'static str> {
         let state = match self.kind {
             "c" => State::Counter(0.0),
@@ -251,7 +256,7 @@ impl State {
 }
 
 impl Observations {
-    /// Whether its bucket is new.
+    /// Adds an observation. Returns whether its bucket is new.
     fn add(&mut self, value: f64, times: f64) -> bool {
         self.sum += value * times;
         let side = if value > 0.0 { &mut self.positive } else { &mut self.negative };

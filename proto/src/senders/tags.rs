@@ -1,4 +1,5 @@
-//! Labels while a decoder collects them: in any order, from several sources, and under names that may collide.
+//! The label buffer of the decoders. It collects tags in any order, from several sources, and under names
+//! that may collide.
 
 use std::collections::HashSet;
 
@@ -6,21 +7,21 @@ use saturn_model::{METRIC_NAME, append_label_pair};
 
 use super::settings::{Names, Settings};
 
-/// No tenant may have more labels on a series.
+/// Maximum number of labels of a series. No tenant's limit can be higher.
 const TAGS_MAX: usize = 1000;
-/// Nor so many bytes in all of them.
+/// Maximum total size of a series' labels.
 const TEXT_BYTES_MAX: usize = 1 << 24;
-/// Most tags fit.
+/// Initial capacity of a tag's buffer, which most tags fit.
 const TAG_BYTES: usize = 96;
 
-/// Of tags with one name, only those of the first rank count.
+/// The precedence of a tag. Among tags with the same name, only those of the first rank are used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
-    /// What the protocol itself says, such as the name.
+    /// Set by the protocol itself, such as the metric name.
     Fixed,
-    /// What the sender says of this point.
+    /// Sent by the client for this point.
     Own,
-    /// What it says of many.
+    /// Sent by the client for many points.
     Inherited,
 }
 
@@ -47,15 +48,15 @@ impl Tag {
     }
 }
 
-/// See the module's description. It is used again for each series. The next one mostly has the same keys in the same order, and then
-/// they are neither escaped nor sorted again.
+/// A buffer of tags that is reused for each series. The next series mostly has the same keys in the same
+/// order, and then they are neither escaped nor sorted again.
 #[derive(Debug, Default)]
 pub(super) struct Tags {
-    /// Those from `len` on are of earlier series.
+    /// The tags. Those from index `len` on are left over from earlier series.
     tags: Vec<Tag>,
     len: usize,
     bytes: usize,
-    /// The places of the tags by their names. Empty when a name has changed, or comes twice.
+    /// The indexes of the tags, sorted by name. Empty when a name has changed or occurs twice.
     order: Vec<usize>,
 }
 
@@ -72,7 +73,7 @@ impl Tags {
         self.len > TAGS_MAX || self.bytes > TEXT_BYTES_MAX
     }
 
-    /// Keeps the first ones.
+    /// Keeps only the first `len` tags.
     pub(super) fn truncate(&mut self, len: usize) {
         let len = len.min(self.len);
         self.bytes -= self.tags[len..self.len].iter().map(|tag| tag.text.len()).sum::<usize>();
@@ -135,7 +136,7 @@ impl Tags {
         self.push_tag(settings, key, value);
     }
 
-    /// Adds the metric's name of such a protocol, and returns what became of it. Relabel rules also see the original.
+    /// Escapes and adds a metric name, and returns the escaped name. Relabel rules also see the original.
     pub(super) fn push_name(&mut self, settings: &Settings, original: &str) -> String {
         let mut name = String::with_capacity(original.len());
         escape(settings, original, ':', &mut name);

@@ -1,4 +1,5 @@
-//! What Prometheus scrapes, when it is pushed: the classic text, OpenMetrics, and the protobuf that Go's client sends to a Pushgateway.
+//! Decoder for pushed Prometheus expositions: the classic text format, OpenMetrics, and the protobuf that
+//! Go's client sends to a Pushgateway.
 
 use saturn_model::{Exemplar, Labels, METRIC_NAME, MetricType, TimestampMs};
 
@@ -8,14 +9,14 @@ use super::tags::{Rank, Tags};
 use crate::fields::Fields;
 use crate::prometheus::exposition::{Line, bound_text, parse_text};
 
-/// Which of Prometheus's formats a body has.
+/// The exposition format of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Syntax {
-    /// Version 0.0.4, with times in milliseconds.
+    /// Version 0.0.4, with timestamps in milliseconds.
     Classic,
-    /// With times in seconds, exemplars and start times.
+    /// OpenMetrics, with timestamps in seconds, exemplars and start timestamps.
     OpenMetrics,
-    /// `MetricFamily` messages, each behind its length. Of a native histogram, only count and sum are read.
+    /// Length-prefixed `MetricFamily` messages. Of a native histogram, only the count and the sum are read.
     Protobuf,
 }
 
@@ -25,7 +26,7 @@ struct Reader {
     syntax: Syntax,
     takes_times: bool,
     tags: Tags,
-    /// How many of the tags all series have.
+    /// Number of leading tags that all series share.
     shared: usize,
     family: (String, MetricType),
     /// In OpenMetrics, the lines of one counter, histogram or summary follow each other, and one of them may have the start time of all.
@@ -55,7 +56,7 @@ pub(super) fn decode_push(
 ) -> Result<(), DecodeError> {
     let mut reader = Reader { takes_times: false, ..Reader::new(syntax, group) };
     reader.read(body, points)?;
-    // Alerts take it for the time of the last success.
+    // Alerts treat `push_time_seconds` as the time of the last successful push.
     if points.refusals.count > 0 {
         return Ok(());
     }

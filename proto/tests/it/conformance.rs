@@ -1,4 +1,4 @@
-//! The tables of cases, straight against the decoders; and the same bytes, damaged.
+//! Runs the conformance cases directly against the decoders, and checks that damaged input causes no panic.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::expected::{Look, bytes, compare, files, items, otlp_settings, read, room, samples, text};
 
-/// Names all cases of a table that fail.
+/// Runs all cases of a table, and reports every one that fails.
 #[track_caller]
 fn each_case(file: &str, expected: usize, check: impl Fn(&Value) -> Result<()>) -> Result<()> {
     let cases = read(file)?;
@@ -101,7 +101,8 @@ fn datagrams_of_statsd() -> Result<()> {
     })
 }
 
-/// Totals are made by nodes, so of such cases `recorded.rs` checks all but the first request.
+/// Nodes accumulate deltas, so for such cases only the first request is checked here. `recorded.rs` checks
+/// the rest.
 #[test]
 fn translation_of_otlp() -> Result<()> {
     each_case("otlp-cases.json", 67, |case| {

@@ -1,4 +1,5 @@
-//! The recorded cases, and samples as lines of text that can be compared. The black-box tests include this file too.
+//! Loads the recorded conformance cases, and formats samples as comparable lines. The black-box tests include
+//! this file too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ pub(super) fn read(file: &str) -> Result<Value> {
     Ok(serde_json::from_slice(&bytes(file)?)?)
 }
 
-/// The names of all files with an ending.
+/// Returns the names of all files with this suffix.
 pub(super) fn files(ending: &str) -> Result<Vec<String>> {
     let names = std::fs::read_dir(conformance::path("senders"))?
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
@@ -79,16 +80,16 @@ pub(super) fn samples(points: &Points) -> Vec<Value> {
     all.collect()
 }
 
-/// What is compared of samples.
+/// The parts of a sample that are compared.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Look {
-    /// Labels, times and values.
+    /// Labels, timestamps and values.
     Stored,
-    /// Also start times and exemplars.
+    /// Also start timestamps and exemplars.
     Decoded,
 }
 
-/// To the bit.
+/// Formats a number without losing precision.
 fn number(value: &Value) -> String {
     value
         .as_f64()
@@ -114,7 +115,7 @@ fn line(sample: &Value, look: Look) -> String {
         Value::Null => number(&sample["v"]),
         _ if h["sum"] == "stale" => "stale".to_owned(),
         _ => {
-            // The cases of StatsD, which have no time, name no threshold.
+            // The StatsD cases, which have no timestamp, give no zero threshold.
             let threshold = sample["t"].as_i64().map(|_| number(&h["zero_threshold"]));
             let numbers: Vec<_> = ["schema", "count", "sum", "zero_count"]
                 .iter()

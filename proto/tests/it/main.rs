@@ -1,4 +1,4 @@
-//! The decoders against the conformance cases.
+//! Conformance tests of the decoders.
 
 mod conformance;
 mod expected;

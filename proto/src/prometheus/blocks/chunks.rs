@@ -7,11 +7,11 @@ use crate::WireError;
 use crate::prometheus::histogram::{BucketSpan, PbHistogram};
 use crate::prometheus::remote_read::{PbSample, TimeSeries};
 
-/// Sizes in bits of the numbers of histograms, by how many ones announce them.
+/// Bit widths of the varbit numbers in histograms, indexed by the number of leading ones.
 const VARBIT_SIZES: &[u32] = &[0, 3, 6, 9, 12, 18, 25, 56, 64];
-/// The same for the times of floats.
+/// Bit widths of the timestamp deltas in float chunks, indexed in the same way.
 const TIME_SIZES: &[u32] = &[0, 14, 17, 20, 64];
-/// In the first two bits of a chunk's flags, and as a reset hint.
+/// The value for gauge histograms, both in the first two bits of a chunk's flags and as a reset hint.
 const GAUGE: u8 = 3;
 
 /// Adds the samples of a chunk to a series.
@@ -33,7 +33,7 @@ pub fn decode_chunk(encoding: i32, bytes: &[u8], series: &mut TimeSeries) -> Res
     decoded.ok_or(WireError::Malformed { what: "a chunk is damaged", at: bits.at / 8 })
 }
 
-/// Bits, most significant first.
+/// Reads bits, most significant first.
 struct Bits<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -48,7 +48,7 @@ impl Bits<'_> {
         u64::try_from(wide >> (end.next_multiple_of(8) - end) & ((1 << count) - 1)).ok()
     }
 
-    /// At the beginning of a byte.
+    /// Reads a varint. The reader must be at a byte boundary.
     fn varint(&mut self) -> Option<u64> {
         let mut at = self.at / 8;
         let value = take_varint(self.bytes, &mut at);
@@ -77,7 +77,7 @@ impl Bits<'_> {
     }
 }
 
-/// A float that is stored whole at first, and then by the bits in which it changes.
+/// Decodes XOR-encoded floats: the first value is stored in full, and each later one as its changed bits.
 #[derive(Clone, Copy, Default)]
 struct Float {
     last: Option<u64>,
@@ -104,7 +104,8 @@ impl Float {
     }
 }
 
-/// A whole number that is stored as it is at first, and then by how its difference changes.
+/// Decodes delta-of-delta integers: the first value is stored in full, and each later one as the change of
+/// its delta.
 #[derive(Clone, Copy, Default)]
 struct Whole {
     last: Option<i64>,
@@ -122,7 +123,7 @@ impl Whole {
         Some(self.add(bits.signed(VARBIT_SIZES)?))
     }
 
-    /// The first of these has no sign.
+    /// Decodes the next count. The first count is unsigned.
     fn next_count(&mut self, bits: &mut Bits<'_>) -> Option<u64> {
         let count =
             if self.last.is_none() { self.add(bits.unsigned()?.cast_signed()) } else { self.next(bits)? };
@@ -143,7 +144,7 @@ fn floats(bits: &mut Bits<'_>, samples: &mut Vec<PbSample>) -> Option<()> {
     Some(())
 }
 
-/// What all histograms of a chunk share, and how many positive and negative buckets they have.
+/// Reads the layout that all histograms of a chunk share, and their numbers of positive and negative buckets.
 fn layout(bits: &mut Bits<'_>) -> Option<(PbHistogram, [usize; 2])> {
     let is_gauge = bits.take(8)? >> 6 == u64::from(GAUGE);
     let zero_threshold = match bits.take(8)? {
@@ -261,7 +262,7 @@ mod tests {
         series
     }
 
-    /// Layouts change, a series ends, and some are gauges.
+    /// Returns test histograms whose layouts change, with a stale marker and some gauges.
     fn histogram(at: i32) -> Histogram {
         let count = f64::from(at) + 0.5;
         let positive = Buckets::from_indexed([(0, count), (1 + at / 200, count)]);

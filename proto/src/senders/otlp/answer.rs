@@ -1,4 +1,4 @@
-//! The answer to an export that succeeded at least in part, and how gRPC frames messages.
+//! The response to an OTLP export that succeeded at least in part, and gRPC message framing.
 
 use bytes::Bytes;
 use prost::Message;
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::WireError;
 use crate::senders::encoding::Encoding;
 
-/// The one call of gRPC.
+/// The path of OTLP's only gRPC method for metrics.
 pub const GRPC_EXPORT_PATH: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 
 /// `ExportMetricsServiceResponse`
@@ -26,14 +26,14 @@ struct PartialSuccess {
 }
 
 impl Exported {
-    /// So many points were left out, for these reasons.
+    /// Creates a response that reports `rejected` points, with these reasons.
     pub fn new(rejected: usize, reasons: &[String]) -> Self {
         let partly =
             || PartialSuccess { rejected_data_points: rejected as u64, error_message: reasons.join("; ") };
         Self { partial_success: (rejected > 0 || !reasons.is_empty()).then(partly) }
     }
 
-    /// For a sender of JSON.
+    /// Encodes the response for a JSON client.
     pub fn to_json(&self) -> Value {
         let Some(PartialSuccess { rejected_data_points: count, error_message: text }) = &self.partial_success
         else {
@@ -42,17 +42,19 @@ impl Exported {
         json!({"partialSuccess": {"rejectedDataPoints": count.to_string(), "errorMessage": text}})
     }
 
-    /// For a sender of gRPC.
+    /// Encodes the response as a gRPC frame.
     pub fn framed(&self) -> Bytes {
         let len = u32::try_from(self.encoded_len()).expect("it names a few points at most");
         [&[0][..], &len.to_be_bytes(), &self.encode_to_vec()].concat().into()
     }
 }
 
-/// The message in a request of gRPC, and how it is compressed. `encoding` is what the headers say.
+/// Extracts the message of a gRPC request, and returns it with its compression. `encoding` is the one named
+/// in the headers.
 ///
 /// # Errors
-/// Unless the body is exactly one message.
+///
+/// If the body is not exactly one message.
 pub fn unframe(body: &Bytes, encoding: Encoding) -> Result<(Bytes, Encoding), WireError> {
     match body.split_first_chunk::<5>() {
         Some(([is_compressed, len @ ..], message)) if u32::from_be_bytes(*len) as usize == message.len() => {

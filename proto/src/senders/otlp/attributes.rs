@@ -1,4 +1,5 @@
-//! Attributes as texts: numbers as JavaScript writes them, lists and maps as JSON, bytes as base64.
+//! Converts OTLP attributes to strings: numbers as JavaScript formats them, lists and maps as JSON, and bytes
+//! as base64.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -8,9 +9,9 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use crate::senders::message::Item;
 use crate::senders::points::{Skip, utf8};
 
-/// Lists and maps within each other.
+/// Maximum nesting depth of lists and maps.
 const DEPTH_MAX: usize = 16;
-/// Of a value that is not a text. No label may be as long.
+/// Maximum size of a value that is not a string. No label may be this long.
 const BYTES_MAX: usize = 256 << 10;
 
 /// The key and the value of a `KeyValue`.
@@ -19,7 +20,8 @@ pub(super) fn read(attribute: Item<'_>) -> Result<(&str, Cow<'_, str>), Skip> {
     short_texts(attribute.bytes()).map_or_else(|| read_any(attribute), |(key, text)| Ok((key, text.into())))
 }
 
-/// Nearly all attributes are a short key and a short text, in this order. Their tags and lengths are ASCII, so one check of UTF-8 does for both.
+/// The fast path for a short key followed by a short string value, as nearly all attributes are. Their tags
+/// and lengths are ASCII, so one UTF-8 check covers both.
 #[inline]
 fn short_texts(bytes: &[u8]) -> Option<(&str, &str)> {
     let [0x0a, key_len @ ..0x80, ..] = *bytes else { return None };

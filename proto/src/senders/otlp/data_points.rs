@@ -1,4 +1,4 @@
-//! The samples of one data point.
+//! Converts one OTLP data point to samples.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ use crate::senders::points::{Kind, Point, Points, Skip, Value};
 use crate::senders::settings::Otlp;
 use crate::senders::tags::{Rank, Tags};
 
-/// What Prometheus takes if a sender names none.
+/// The zero threshold that Prometheus uses if the client sends none.
 const ZERO_THRESHOLD: f64 = 1e-128;
 /// The flag of a point that ends its series.
 const NO_RECORDED_VALUE: u64 = 1;
-/// An exemplar with more has too many attributes for Prometheus anyway.
+/// A larger exemplar has too many attributes for Prometheus anyway.
 const EXEMPLAR_BYTES_MAX: usize = 2048;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// In the order of their fields.
+    /// All shapes, in the order of their protobuf fields.
     pub(super) const ALL: [Self; 5] =
         [Self::Gauge, Self::Sum, Self::Histogram, Self::Exponential, Self::Summary];
 
@@ -45,7 +45,7 @@ impl Shape {
     }
 }
 
-/// The metric of a point, and where its samples go.
+/// Converts the data points of one metric, and adds their samples to `points`.
 pub(super) struct Metric<'a> {
     pub(super) name: &'a str,
     pub(super) shape: Shape,
@@ -55,12 +55,12 @@ pub(super) struct Metric<'a> {
     pub(super) points: &'a mut Points,
 }
 
-/// What all samples of a point share.
+/// The properties that all samples of a data point share.
 struct Shared {
     time_ms: i64,
     start_ms: i64,
     is_stale: bool,
-    /// How many tags.
+    /// Number of tags that they share.
     tags: usize,
 }
 
@@ -242,7 +242,8 @@ fn exponential(point: Item<'_>) -> Result<Histogram, Skip> {
     })
 }
 
-/// Its attributes go if they make it too long; the ids stay.
+/// Converts an exemplar. Its attributes are dropped if they make it too long, but the trace and span ids are
+/// kept.
 fn exemplar(message: Item<'_>) -> Result<Exemplar, Skip> {
     let [time, double, span, trace, whole] = message.get([2, 3, 4, 5, 6])?;
     let mut labels = LabelsBuilder::new();

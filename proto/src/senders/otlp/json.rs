@@ -1,4 +1,4 @@
-//! Turns OTLP's JSON into protobuf while it is read, so that there is one translation.
+//! Converts OTLP JSON to protobuf while it is parsed, so that there is only one translation.
 //!
 //! All numbers become varints, which `message.rs` reads as it does fixed ones. Source: `opentelemetry/proto/metrics/v1/metrics.proto`.
 
@@ -13,7 +13,7 @@ use serde::de::{
 
 use crate::fields::WIRE_BYTES;
 
-/// What a field holds: first the plain kinds, then the messages.
+/// The type of a field: first the scalar types, then the messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Type {
     Text,
@@ -128,7 +128,7 @@ pub(super) fn to_protobuf(body: &[u8]) -> serde_json::Result<Vec<u8>> {
     json.end().map(|()| out)
 }
 
-/// Writes the next value as a field; a list as that field, repeated.
+/// A serde visitor that writes the next value as a protobuf field, and a list as a repeated field.
 struct Field<'o> {
     number: u64,
     kind: Type,
@@ -257,7 +257,7 @@ impl<'de> Visitor<'de> for Field<'_> {
             }
         }
         if self.kind != Type::Request {
-            // Only now its length is known, which belongs before it.
+            // The length is known only now, and must be moved before the message.
             let len = self.out.len() - start;
             put_varint(self.out, self.number << 3 | WIRE_BYTES);
             put_varint(self.out, len as u64);
@@ -267,7 +267,7 @@ impl<'de> Visitor<'de> for Field<'_> {
     }
 }
 
-/// Some senders write the names that the fields have in the schema.
+/// Converts a name to camel case, because some clients send the snake-case names of the schema.
 fn camel_case(name: &str) -> String {
     let pairs = name.chars().zip(" ".chars().chain(name.chars())).filter(|(next, _)| *next != '_');
     pairs.map(|(next, before)| if before == '_' { next.to_ascii_uppercase() } else { next }).collect()

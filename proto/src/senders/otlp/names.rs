@@ -1,4 +1,4 @@
-//! Names of metrics, units and labels, by the rules of Prometheus's `otlptranslator`.
+//! Translates the names of metrics, units and labels, by the rules of Prometheus's `otlptranslator`.
 
 use crate::senders::points::Skip;
 use crate::senders::settings::{Otlp, Translation};
@@ -63,7 +63,7 @@ fn is_letter(next: char) -> bool {
     next.is_ascii_alphanumeric() || next == ':'
 }
 
-/// Each run of other characters becomes one `_`, except at the beginning.
+/// Replaces each run of invalid characters with one `_`, except at the beginning.
 fn cleaned(unit: &str) -> String {
     let mut text = String::new();
     for next in unit.chars() {
@@ -109,7 +109,8 @@ pub(super) fn metric(translation: Translation, (name, unit): (&str, &str), last:
     if escaped.starts_with(|first: char| first.is_ascii_digit()) { format!("_{escaped}") } else { escaped }
 }
 
-/// A name that keeps its characters. Suffixes that it has already move behind its unit.
+/// Adds the unit and type suffixes to a name without escaping it. Suffixes that it already has move after the
+/// unit.
 fn with_suffixes(name: &str, [main, per]: &[String; 2], last: &str) -> String {
     let mut name = name.to_owned();
     for suffix in [last, per].into_iter().filter(|suffix| !suffix.is_empty()) {
