@@ -1,30 +1,31 @@
-//! Warnings and infos that come with a result.
+//! Annotations: the warnings and infos that accompany a query result.
 //!
-//! Annotations with the same text are merged, and the later position is kept, as in Prometheus's
-//! `util/annotations`. Their number is limited. The info about repaired histograms merges its numbers instead.
+//! Annotations with the same text are merged and keep the later position, as in Prometheus's
+//! `util/annotations`. Their number is limited. For the info about repaired histogram buckets, the statistics
+//! are merged too.
 
 use crate::go_text::{format_general, format_two_digits};
 use crate::span::Span;
 
-/// What evaluation has to say besides the result.
+/// The warnings and infos of an evaluation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Annotations {
-    /// The result may be wrong.
+    /// Warnings, which mean that the result may be wrong.
     pub warnings: Vec<Annotation>,
-    /// The query may not be what was meant.
+    /// Infos, which mean that the query may not do what was intended.
     pub infos: Vec<Annotation>,
 }
 
-/// One remark about a part of the query.
+/// A warning or info about a part of the query.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Annotation {
     text: String,
-    /// The part of the query.
+    /// The part of the query that the annotation refers to.
     pub span: Span,
     repair: Option<MonotonicityRepair>,
 }
 
-/// How far cumulative bucket counts had to be changed to not decrease.
+/// Statistics about the corrections that made cumulative bucket counts monotonic.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct MonotonicityRepair {
     pub(crate) bucket_min: f64,
@@ -35,22 +36,22 @@ pub(crate) struct MonotonicityRepair {
     pub(crate) timestamp_max: i64,
 }
 
-/// Annotations as the API shows them.
+/// Annotations formatted for the API.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RenderedAnnotations {
-    /// Texts of the warnings.
+    /// The warning messages.
     pub warnings: Vec<String>,
-    /// Texts of the infos.
+    /// The info messages.
     pub infos: Vec<String>,
 }
 
 impl Annotations {
-    /// Adds a warning; `text` without its prefix.
+    /// Adds a warning. `text` excludes the `PromQL warning:` prefix.
     pub(crate) fn warn(&mut self, span: Span, text: &str) {
         add(&mut self.warnings, Annotation { text: format!("PromQL warning: {text}"), span, repair: None });
     }
 
-    /// Adds an info; `text` without its prefix.
+    /// Adds an info. `text` excludes the `PromQL info:` prefix.
     pub(crate) fn inform(&mut self, span: Span, text: &str) {
         add(&mut self.infos, Annotation { text: format!("PromQL info: {text}"), span, repair: None });
     }
@@ -61,8 +62,8 @@ impl Annotations {
         add(&mut self.infos, Annotation { text, span, repair: Some(repair) });
     }
 
-    /// The texts with their positions in `query`. At most `max` of each kind, then how many more there
-    /// are; 0 means all. Prometheus's API shows 10.
+    /// Formats the messages with their positions in `query`. Returns at most `max` of each kind, followed by
+    /// the number omitted; 0 means no limit. Prometheus's API shows 10.
     pub fn render(&self, query: &str, max: usize) -> RenderedAnnotations {
         RenderedAnnotations {
             warnings: render(&self.warnings, query, max, "warning"),
@@ -75,13 +76,13 @@ impl Annotations {
         self.warnings.is_empty() && self.infos.is_empty()
     }
 
-    /// Whether each annotation of `other` is among these, with the same position and figures.
+    /// Whether all annotations of `other` are present here, with the same positions and statistics.
     pub fn contains(&self, other: &Annotations) -> bool {
         other.warnings.iter().all(|warning| self.warnings.contains(warning))
             && other.infos.iter().all(|info| self.infos.contains(info))
     }
 
-    /// Whether an annotation has figures that add up over all steps of its query.
+    /// Whether any annotation has statistics that accumulate over all steps of the query.
     pub fn count_steps(&self) -> bool {
         self.infos.iter().any(|info| info.repair.is_some())
     }
@@ -93,7 +94,7 @@ impl Annotations {
     }
 }
 
-/// Most different texts of each kind that are kept; a query can have one for each series.
+/// Maximum number of distinct annotations of each kind. A query can produce one per series.
 const ANNOTATIONS_MAX: usize = 1000;
 
 fn add(annotations: &mut Vec<Annotation>, new: Annotation) {
@@ -121,7 +122,7 @@ fn render(annotations: &[Annotation], query: &str, max: usize, kind: &str) -> Ve
 }
 
 impl Annotation {
-    /// The text with its position in `query`.
+    /// Formats the message with its position in `query`.
     pub fn render(&self, query: &str) -> String {
         let repair = self.repair.map(|repair| repair.to_string()).unwrap_or_default();
         format!("{}{repair} ({})", self.text, self.span.line_column(query))

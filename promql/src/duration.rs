@@ -1,9 +1,9 @@
-//! Prometheus durations: `1h30m`, `5m`, `250ms`, `0`.
+//! Parses and formats Prometheus durations, such as `1h30m`, `5m`, `250ms` and `0`.
 //!
-//! A year is 365 days and a week is 7, always. Source: `model.ParseDuration` and `Duration.String` of
+//! A year is always 365 days and a week 7 days. Source: `model.ParseDuration` and `Duration.String` in
 //! prometheus/common.
 
-/// Units from large to small, in milliseconds. They must appear in this order in a text.
+/// The units in milliseconds, from largest to smallest. A duration must list them in this order.
 const UNITS: [(&str, i64); 7] = [
     ("y", 365 * 86_400_000),
     ("w", 7 * 86_400_000),
@@ -14,35 +14,35 @@ const UNITS: [(&str, i64); 7] = [
     ("ms", 1),
 ];
 
-/// Longest duration: what 63 bits of nanoseconds hold.
+/// Maximum duration: the number of nanoseconds must fit in 63 bits.
 const DURATION_MS_MAX: i64 = i64::MAX / 1_000_000;
 
-/// A text that is no duration.
+/// An error from parsing a duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDuration {
-    /// There is nothing.
+    /// The string is empty.
     #[error("empty duration string")]
     Empty,
-    /// The text does not have the form of a duration.
+    /// The string is not in duration syntax.
     #[error("not a valid duration string: {text:?}")]
     Malformed {
-        /// What was given.
+        /// The input.
         text: String,
     },
-    /// A unit that does not exist.
+    /// The string has an unknown unit.
     #[error("unknown unit {unit:?} in duration {text:?}")]
     UnknownUnit {
-        /// The unit.
+        /// The unknown unit.
         unit: String,
-        /// What was given.
+        /// The input.
         text: String,
     },
-    /// More than 292 years.
+    /// The duration exceeds 292 years.
     #[error("duration out of range")]
     OutOfRange,
 }
 
-/// Reads a Prometheus duration as milliseconds.
+/// Parses a Prometheus duration as milliseconds.
 pub fn parse_duration(text: &str) -> Result<i64, InvalidDuration> {
     match text {
         "" => return Err(InvalidDuration::Empty),
@@ -78,8 +78,8 @@ pub fn parse_duration(text: &str) -> Result<i64, InvalidDuration> {
     Ok(total_ms)
 }
 
-/// Writes milliseconds as a Prometheus duration; a negative one with a leading `-`. Years and weeks
-/// appear only where they leave no remainder.
+/// Formats milliseconds as a Prometheus duration, with a leading `-` if negative. Years and weeks are used
+/// only if they leave no remainder.
 pub fn format_duration(milliseconds: i64) -> String {
     if milliseconds == 0 {
         return "0s".into();

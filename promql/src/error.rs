@@ -1,54 +1,54 @@
-//! The errors of the language, by what the caller can do about them.
+//! Error types for parsing and evaluation, classified by how the caller can handle them.
 
 use saturn_model::OutOfMemory;
 
 use crate::span::LineColumn;
 use crate::{SourceError, Span};
 
-/// A text that is no query.
+/// An error from parsing or checking a query.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{at}: parse error: {message}")]
 pub struct ParseError {
-    /// Which kind of error.
+    /// The kind of error.
     pub kind: ParseErrorKind,
-    /// The bytes at fault.
+    /// The byte range of the error in the query.
     pub span: Span,
-    /// Where they start.
+    /// The line and column at which `span` starts.
     pub at: LineColumn,
-    /// What is wrong, in Prometheus's words.
+    /// The message, which matches Prometheus's.
     pub message: String,
 }
 
 /// Kinds of parse errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParseErrorKind {
-    /// The text breaks the grammar.
+    /// The query violates the grammar.
     Syntax,
-    /// The syntax is correct, but types or modifiers are not.
+    /// The syntax is valid, but the types or modifiers are not.
     Check,
-    /// The text exceeds one of [`crate::ParseLimits`].
+    /// The query exceeds one of the [`crate::ParseLimits`].
     TooLarge,
 }
 
-/// Why a query has no result.
+/// An error from evaluating a query.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum EvalError {
-    /// The query is impossible, whatever the data.
+    /// The query is invalid regardless of the data.
     #[error("{0}")]
     Invalid(String),
-    /// The query fails on this data, for example because series have no unique partner.
+    /// The query fails on this data, for example because vector matching is ambiguous.
     #[error("{0}")]
     Execution(String),
-    /// The query needs more memory than it may have.
+    /// The query exceeds its limit on samples in memory.
     #[error("query processing would load too many samples into memory in query execution")]
     TooManySamples {
-        /// The limit that it hit (`samples_max`).
+        /// The exceeded limit (`samples_max`).
         limit: usize,
     },
-    /// The node needs its memory for other requests.
+    /// The node's memory budget is exhausted.
     #[error(transparent)]
     OutOfMemory(#[from] OutOfMemory),
-    /// The caller asked to stop.
+    /// The caller cancelled the evaluation.
     #[error("query was canceled in expression evaluation")]
     Cancelled,
     /// The data could not be read.

@@ -1,7 +1,7 @@
-//! The functions of the language: names, types and numbers of arguments.
+//! The table of PromQL functions: names, argument types and arities.
 //!
-//! `eval` implements them, except for macros, which `syntax` writes out; this table has what the parser and the
-//! checker need. Source: the `Functions` table of Prometheus's `promql/parser/functions.go`.
+//! The parser and type checker use this table. `eval` implements the functions, except for macros, which
+//! `syntax` expands. Source: the `Functions` table in Prometheus's `promql/parser/functions.go`.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,12 +14,12 @@ pub enum ValueType {
     Vector,
     /// A range of samples for each series.
     Matrix,
-    /// A text.
+    /// A string.
     Text,
 }
 
 impl ValueType {
-    /// What the documentation calls the type.
+    /// The type's name in the PromQL documentation.
     pub fn documented_name(self) -> &'static str {
         match self {
             ValueType::Scalar => "scalar",
@@ -29,7 +29,7 @@ impl ValueType {
         }
     }
 
-    /// What the API calls the type.
+    /// The type's name in the HTTP API.
     pub fn api_name(self) -> &'static str {
         match self {
             ValueType::Scalar => "scalar",
@@ -40,35 +40,35 @@ impl ValueType {
     }
 }
 
-/// A function's name and type.
+/// The name and signature of a function.
 #[derive(Debug)]
 pub struct Function {
-    /// As written.
+    /// The name used in queries.
     pub name: &'static str,
-    /// Which function.
+    /// The function's id.
     pub id: FunctionId,
-    /// The types of its arguments; the last one repeats if it is variadic.
+    /// The argument types. In a variadic function, the last one repeats.
     pub args: &'static [ValueType],
-    /// How many arguments at the end may be left out or added.
+    /// Which trailing arguments are optional or repeatable.
     pub variadic: Variadic,
-    /// What it returns.
+    /// The return type.
     pub returns: ValueType,
 }
 
-/// How many arguments at the end may be left out or added.
+/// Which trailing arguments of a function are optional or repeatable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Variadic {
     /// All arguments must be given.
     No,
-    /// The last may be left out, or given this often.
+    /// The last argument may be omitted, or given up to this many times.
     UpTo(usize),
-    /// The last may be left out, or given any number of times.
+    /// The last argument may be omitted, or given any number of times.
     Any,
-    /// All but the first may be left out.
+    /// All arguments but the first may be omitted.
     AllButFirst,
 }
 
-/// All functions.
+/// Identifies a PromQL function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the names are the documentation")]
 pub enum FunctionId {
@@ -167,7 +167,7 @@ pub enum FunctionId {
     Year,
 }
 
-/// The function called `name`.
+/// Looks up a function by name.
 pub fn function_named(name: &str) -> Option<&'static Function> {
     let at = FUNCTIONS.binary_search_by(|function| function.name.cmp(name)).ok()?;
     Some(&FUNCTIONS[at])
@@ -191,12 +191,12 @@ const VECTOR_SCALAR: &[ValueType] = &[ValueType::Vector, ValueType::Scalar];
 const VECTOR_TEXT: &[ValueType] = &[ValueType::Vector, ValueType::Text];
 const VECTOR_VECTOR: &[ValueType] = &[ValueType::Vector, ValueType::Vector];
 
-/// A function of a fixed number of arguments that returns a vector.
+/// Defines a function that takes a fixed number of arguments and returns a vector.
 const fn fixed(name: &'static str, id: FunctionId, args: &'static [ValueType]) -> Function {
     Function { name, id, args, variadic: Variadic::No, returns: ValueType::Vector }
 }
 
-/// A function whose last argument may be left out or repeated.
+/// Defines a function whose last argument may be omitted or repeated.
 const fn variadic(
     name: &'static str,
     id: FunctionId,
@@ -206,12 +206,12 @@ const fn variadic(
     Function { name, id, args, variadic, returns: ValueType::Vector }
 }
 
-/// A function that returns a scalar.
+/// Defines a function that returns a scalar.
 const fn scalar(name: &'static str, id: FunctionId, args: &'static [ValueType]) -> Function {
     Function { name, id, args, variadic: Variadic::No, returns: ValueType::Scalar }
 }
 
-/// Sorted by name.
+/// All functions, sorted by name.
 static FUNCTIONS: &[Function] = &[
     fixed("abs", FunctionId::Abs, VECTOR),
     fixed("absent", FunctionId::Absent, VECTOR),

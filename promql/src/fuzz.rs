@@ -1,7 +1,8 @@
-//! Fuzz targets: they take any bytes, must not panic, and check properties that hold for every input.
+//! Fuzz targets for the parser and the evaluator. They accept arbitrary bytes and check properties that must
+//! hold for every input.
 //!
-//! An ordinary test runs them over a corpus and random inputs; a fuzzer calls them as they are. A broken promise
-//! is a panic, which is what fuzzers look for.
+//! A regular test runs them over a corpus and random inputs, and a fuzzer can call them directly. A violated
+//! property causes a panic, which is what fuzzers detect.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -15,13 +16,13 @@ use crate::{
     parse_duration, parse_selector, selector_requests,
 };
 
-/// How often an evaluation asks whether it should stop before it is told to.
+/// The number of cancellation checks after which an evaluation is cancelled.
 const CHECKS_MAX: usize = 2_000;
-/// Most samples that an evaluation may hold.
+/// Maximum number of samples that an evaluation may hold.
 const SAMPLES_MAX: usize = 20_000;
 
-/// Parses `data` as a query, a selector and a duration. If it parses, it must print as a text that parses to the
-/// same; otherwise the error must name a place in the text.
+/// Parses `data` as a query, a selector and a duration. A valid query must round-trip through the printer.
+/// For an invalid query, the error position must lie within the input.
 pub fn parser(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let _ = parse_selector(&text);
@@ -30,7 +31,7 @@ pub fn parser(data: &[u8]) {
         Ok(expr) => {
             let printed = expr.to_string();
             let again = parse(&printed).unwrap_or_else(|e| panic!("{text:?} prints as {printed:?}: {e}"));
-            // Like Prometheus's, our printer writes `Inf` as `+Inf`, which reads as a sign and a number.
+            // Like Prometheus's printer, ours writes `Inf` as `+Inf`, which parses as a sign and a number.
             if !printed.contains("Inf") {
                 assert_eq!(again.to_string(), printed, "{text:?} prints differently the second time");
             }
@@ -42,9 +43,9 @@ pub fn parser(data: &[u8]) {
     }
 }
 
-/// Evaluates `data`, whose first four bytes choose the time and the kind of query, over a few series. The answer
-/// must be sorted, without duplicates and within the steps, or an error of the query itself; also if the source
-/// computes the aggregations.
+/// Evaluates `data` as a query over a few series. Its first four bytes select the time and the kind of query.
+/// The result must be sorted, free of duplicates and within the steps, or else be a query error. The same
+/// must hold with aggregation pushdown.
 pub fn evaluator(data: &[u8]) {
     let Some(([start, steps, step, rules], text)) = data.split_first_chunk() else { return };
     let text = String::from_utf8_lossy(text);
@@ -97,7 +98,7 @@ fn check(value: &Value, params: &EvalParams, text: &str) {
     }
 }
 
-/// Counters, gauges, buckets, gaps and values that are no numbers.
+/// Builds test data with counters, gauges, buckets, gaps and non-finite values.
 fn store() -> Store {
     let mut store = Store::default();
     let value = Cell::new(0.0_f64);

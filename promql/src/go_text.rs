@@ -1,11 +1,11 @@
-//! Numbers and strings as Go reads and writes them.
+//! Go-compatible parsing and formatting of numbers and strings.
 //!
-//! Prometheus formats its answers and messages with Go's `strconv` and `fmt`. These functions follow their rules,
-//! so that ours are the same byte for byte.
+//! Prometheus formats its results and messages with Go's `strconv` and `fmt`. These functions follow the same
+//! rules, so that Saturn's output is identical byte for byte.
 
 use std::fmt::Write;
 
-/// The integer nearest to `value` (saturating; NaN is 0).
+/// Truncates `value` to an integer, saturating at the bounds. NaN becomes 0.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "float to integer casts saturate, which is what is wanted"
@@ -26,7 +26,7 @@ pub(crate) fn count_to_float(count: usize) -> f64 {
     count as f64
 }
 
-/// Texts of the values that have no digits.
+/// The spelling of NaN and the infinities.
 fn special_value(value: f64) -> Option<&'static str> {
     match value {
         _ if value.is_nan() => Some("NaN"),
@@ -36,7 +36,7 @@ fn special_value(value: f64) -> Option<&'static str> {
     }
 }
 
-/// Writes `value` as Prometheus's JSON does: the shortest digits that read back, plain unless the
+/// Formats `value` as in Prometheus's JSON: the shortest digits that round-trip, with an exponent only if the
 /// magnitude is below 1e-6 or at least 1e21.
 pub fn format_value(value: f64) -> String {
     let mut text = String::new();
@@ -44,7 +44,7 @@ pub fn format_value(value: f64) -> String {
     text
 }
 
-/// Adds to a text what [`format_value`] makes of a value.
+/// Appends the output of [`format_value`] to a string.
 pub fn push_value(text: &mut String, value: f64) {
     let magnitude = value.abs();
     if let Some(special) = special_value(value) {
@@ -56,8 +56,8 @@ pub fn push_value(text: &mut String, value: f64) {
     }
 }
 
-/// A finite value without an exponent. Of two texts that are equally short and near, Go takes the even one, and the standard
-/// library the larger one.
+/// Appends a finite value without an exponent. When two representations are equally short and close, Go picks
+/// the even one, whereas Rust's standard library picks the larger one.
 fn push_plain(text: &mut String, value: f64) {
     let mut buffer = zmij::Buffer::new();
     let digits = buffer.format_finite(value);
@@ -85,7 +85,7 @@ fn format_exponent(value: f64) -> String {
     join_exponent(mantissa, exponent)
 }
 
-/// Mantissa and exponent in Go's form: a sign and at least two digits.
+/// Joins a mantissa and an exponent in Go's form, with a sign and at least two exponent digits.
 fn join_exponent(mantissa: &str, exponent: i32) -> String {
     let sign = if exponent < 0 { '-' } else { '+' };
     format!("{mantissa}e{sign}{:02}", exponent.abs())
@@ -100,7 +100,7 @@ pub(crate) fn format_general(value: f64) -> String {
     if value != 0.0 && !(-4..6).contains(&exponent) { format_exponent(value) } else { value.to_string() }
 }
 
-/// A float as OpenMetrics writes it: like Go's `%g`, but never like an integer.
+/// Formats a float as OpenMetrics does: like Go's `%g`, but with `.0` appended to integers.
 pub(crate) fn format_openmetrics(value: f64) -> String {
     let mut text = format_general(value);
     if value.is_finite() && !text.contains(['.', 'e']) {
@@ -131,13 +131,13 @@ fn decimal_exponent(text: &str) -> i32 {
     exponent.parse().expect("{:e} writes a decimal exponent")
 }
 
-/// Reads a number literal as the parser of Prometheus does: Go's `ParseInt` with base 0 (`0755` is octal),
-/// else `ParseFloat`. The error is the text that Go gives.
+/// Parses a number literal as Prometheus does: with Go's `ParseInt` in base 0 (`0755` is octal), or else with
+/// `ParseFloat`. The error message matches Go's.
 pub(crate) fn parse_number(text: &str) -> Result<f64, String> {
     parse_integer(text).map_or_else(|| parse_float(text), |integer| Ok(to_float(integer)))
 }
 
-/// Go's `ParseFloat`. The error is the text that Go gives.
+/// Go's `ParseFloat`, with the same error messages.
 pub(crate) fn parse_float(text: &str) -> Result<f64, String> {
     let syntax = || format!("strconv.ParseFloat: parsing {}: invalid syntax", quote(text.as_bytes()));
     let plain = text.replace('_', "");
@@ -183,7 +183,7 @@ pub fn quote(text: impl AsRef<[u8]>) -> String {
     quote_as(text, '"', is_printable)
 }
 
-/// A text between two marks. Characters that are not `shown` become escapes.
+/// Quotes a string with `delimiter`. Characters for which `printable` returns false are escaped.
 pub fn quote_as(text: impl AsRef<[u8]>, mark: char, shown: fn(char) -> bool) -> String {
     let mut quoted = String::from(mark);
     for chunk in text.as_ref().utf8_chunks() {
@@ -213,7 +213,8 @@ pub fn quote_as(text: impl AsRef<[u8]>, mark: char, shown: fn(char) -> bool) -> 
     quoted
 }
 
-/// Whether Go shows a character as it is: neither space, except the common one, nor invisible.
+/// Whether Go prints a character unescaped. That excludes control and invisible characters, and all
+/// whitespace except the ASCII space.
 pub fn is_printable(c: char) -> bool {
     let invisible = matches!(
         c,
@@ -223,7 +224,7 @@ pub fn is_printable(c: char) -> bool {
     c == ' ' || !(c.is_control() || c.is_whitespace() || invisible)
 }
 
-/// Resolves the escapes of a string literal without its quotes. The lexer has checked them.
+/// Unescapes the content of a string literal. The lexer has already validated the escapes.
 pub(crate) fn unescape(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut chars = text.chars();
@@ -250,7 +251,7 @@ fn unescape_one(chars: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) {
         'v' => 11,
         'x' => return bytes.push(take_number(chars, 2, 16).to_le_bytes()[0]),
         '0'..='7' => {
-            // The first digit belongs to the number.
+            // The first digit is part of the octal number.
             *chars = digits_start;
             return bytes.push(take_number(chars, 3, 8).to_le_bytes()[0]);
         }

@@ -1,11 +1,11 @@
-//! Sums that do not lose small numbers.
+//! Compensated summation, which does not lose small terms to rounding.
 //!
-//! Neumaier's variant of Kahan summation, in the order and with the special cases of Prometheus's
-//! `util/kahansum`; nothing here may be contracted to fused operations.
+//! This is Neumaier's variant of Kahan summation, with the operation order and special cases of Prometheus's
+//! `util/kahansum`. These operations must not be contracted into fused instructions.
 
 use serde::{Deserialize, Serialize};
 
-/// A sum and the part of it that rounding took away.
+/// A running sum and its accumulated rounding error.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct KahanSum {
     pub(crate) sum: f64,
@@ -36,7 +36,7 @@ impl KahanSum {
         *self = self.plus(value);
     }
 
-    /// The sum of what both have seen.
+    /// Combines two sums.
     pub(crate) fn joined(self, other: Self) -> Self {
         let mut sum = self.plus(other.sum);
         if !sum.sum.is_infinite() {
@@ -45,12 +45,12 @@ impl KahanSum {
         sum
     }
 
-    /// The sum, corrected; an infinite sum needs no correction.
+    /// The compensated sum. An infinite sum is returned without compensation.
     pub(crate) fn total(self) -> f64 {
         if self.sum.is_infinite() { self.sum } else { self.corrected() }
     }
 
-    /// The sum and its compensation.
+    /// The sum plus its compensation.
     pub(crate) fn corrected(self) -> f64 {
         self.sum + self.compensation
     }

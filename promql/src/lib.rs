@@ -1,16 +1,17 @@
-//! The query language: lexer, parser, printer, checks and evaluation over a source trait. No IO.
+//! The PromQL implementation: lexer, parser, printer, type checker and evaluator. It does no IO, and reads
+//! data through a trait.
 //!
-//! * [`parse`] turns a text into an [`ast::Expr`]; its `Display` writes it back, with macros such as `anomaly_score` in
-//!   their plain form.
-//! * [`selector_requests`] lists the data that an evaluation will read, so that a caller can fetch it first.
-//! * [`data_requests`] also lists the aggregations that a [`SeriesFold`] can compute at the source.
-//! * [`evaluate`] computes the [`QueryResult`] from a [`Source`], a series at a time; [`evaluate_on`] does so on
-//!   several cores, which an [`Executor`] brings.
-//! * [`fuzz`] holds the bodies of fuzzers.
-//! * [`promqltest`] runs the scripts that Prometheus tests its own language with.
-//! * [`parse_duration`], [`format_duration`] and [`format_value`] are the formats of Prometheus's API.
+//! - [`parse`] parses a query into an [`ast::Expr`]. Its `Display` prints the query back, with macros such as
+//!   `anomaly_score` expanded.
+//! - [`selector_requests`] lists the data that an evaluation will read, so that a caller can fetch it first.
+//! - [`data_requests`] also lists the aggregations that can be pushed down to a [`SeriesAggregator`].
+//! - [`evaluate`] computes the [`QueryResult`] from a [`Queryable`], one series at a time. [`evaluate_on`]
+//!   does so in parallel on an [`Executor`].
+//! - [`fuzz`] has the fuzz targets.
+//! - [`promqltest`] runs scripts in the format of Prometheus's own PromQL tests.
+//! - [`parse_duration`], [`format_duration`] and [`format_value`] implement the formats of Prometheus's API.
 //!
-//! The crate is pure: no tokio, no clock, no randomness, no threads of its own.
+//! The crate is pure: it uses no tokio, clock, randomness or threads of its own.
 
 #![warn(
     clippy::cast_possible_truncation,

@@ -1,14 +1,14 @@
-//! Bounds on a query's text, checked before and while it is parsed.
+//! Limits on the size of a query, checked before and during parsing.
 
-/// How large a query may be.
+/// Limits on the size and complexity of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ParseLimits {
-    /// Longest text.
+    /// Maximum length in bytes.
     pub query_bytes_max: usize,
-    /// Deepest nesting of parentheses, calls, signs and powers.
+    /// Maximum nesting of parentheses, calls, signs and powers.
     pub nesting_max: usize,
-    /// Most binary operators and selector modifiers. Together with `nesting_max` this bounds the depth of
-    /// the tree, so that it can be walked recursively on a small stack.
+    /// Maximum number of binary operators and selector modifiers. Together with `nesting_max`, this bounds
+    /// the depth of the tree, so that it can be walked recursively on a small stack.
     pub operators_max: usize,
 }
 

@@ -1,7 +1,7 @@
-//! Places in a query's text.
+//! Source positions in a query.
 //!
-//! Every node of the syntax tree and every annotation carries the bytes that it came from; only when a
-//! message is shown do they become a line and a column.
+//! Every syntax tree node and annotation carries its byte range. Ranges are converted to lines and columns
+//! only when a message is formatted.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ pub struct Span {
 /// A line and a column, both counted from 1. Columns count bytes, as Prometheus does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LineColumn {
-    /// Counted from 1.
+    /// The one-based line number.
     pub line: usize,
     /// Bytes since the last line break, counted from 1.
     pub column: usize,
@@ -31,12 +31,12 @@ impl Span {
         Self { start, end }
     }
 
-    /// The smallest range that holds both.
+    /// The smallest range that contains both ranges.
     pub fn to(self, other: Self) -> Self {
         Self { start: self.start.min(other.start), end: self.end.max(other.end) }
     }
 
-    /// Where the range starts in `text`.
+    /// The line and column at which the range starts in `text`.
     pub fn line_column(self, text: &str) -> LineColumn {
         let before = &text.as_bytes()[..self.start.min(text.len())];
         let line_start = before.iter().rposition(|b| *b == b'\n').map_or(0, |at| at + 1);

@@ -1,7 +1,8 @@
-//! Aggregations. Groups are found once per query; then each series is added to its group step by step.
+//! Evaluates aggregation operators. Groups are determined once per query, and each series is then added to
+//! its group at every step.
 //!
-//! Source: `aggregation`, `aggregationK` and `aggregationCountValues` of Prometheus's `engine.go`.
-//! Those that pick series rather than compute (`topk`, `limitk`, ...) are in `rank`.
+//! Source: `aggregation`, `aggregationK` and `aggregationCountValues` in Prometheus's `engine.go`. The
+//! operators that select series instead of computing values (`topk`, `limitk`, ...) are in `rank`.
 
 pub(super) mod rank;
 
@@ -56,7 +57,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// The aggregations that need one pass over the values.
+    /// Evaluates the aggregations that need only one pass over the values.
     fn fold(&self, aggregate: &Aggregate, mut block: Block) -> Result<Block, EvalError> {
         match aggregate.op {
             AggregateOp::Sum | AggregateOp::Avg => {
@@ -65,7 +66,7 @@ impl Evaluator<'_> {
                 }
             }
             AggregateOp::Count | AggregateOp::Group => {}
-            // A group that has only histograms gives no result.
+            // These operators ignore histograms, so a group with only histograms has no result.
             _ => self.ignore_histograms(aggregate.op, aggregate.expr.span, &mut block),
         }
         let mut result = block.like();
@@ -88,7 +89,7 @@ impl Evaluator<'_> {
         Ok(result)
     }
 
-    /// `sum` and `avg` where there are histograms: each step of a group on its own.
+    /// Evaluates `sum` and `avg` for input that contains histograms, one step of one group at a time.
     fn fold_with_histograms(&self, aggregate: &Aggregate, block: &Block) -> Result<Block, EvalError> {
         let mut result = block.like();
         let remarks = Remarks { evaluator: self, metric: "", span: aggregate.expr.span };
@@ -111,7 +112,8 @@ impl Evaluator<'_> {
                         match fold_histograms(aggregate.op, members, &remarks) {
                             Ok(result) => Some(SampleValue::Histogram(Arc::new(result))),
                             Err(IncompatibleSchemas) => {
-                                // The message names the metric of the series that did not match.
+                                // The warning names the metric of the first series with a different bucket
+                                // type.
                                 let first = histograms[0].1.uses_custom_buckets();
                                 let misfit = histograms
                                     .iter()
@@ -135,7 +137,7 @@ impl Evaluator<'_> {
         Ok(result)
     }
 
-    /// Removes histograms from a block, and says so if there are any.
+    /// Removes the histograms from a block, and adds an info annotation if there were any.
     pub(super) fn ignore_histograms(&self, op: AggregateOp, span: Span, block: &mut Block) {
         if block.rows().any(|(_, row)| row.has_histograms()) {
             Remarks { evaluator: self, metric: "", span }.ignored_in_aggregation(op.name());
@@ -169,7 +171,7 @@ impl Evaluator<'_> {
         Ok(result)
     }
 
-    /// Warns of each of `phis` that is no quantile.
+    /// Adds a warning for each value in `phis` that is outside `0..=1`.
     pub(super) fn warn_of_quantiles(&self, phis: &[f64], span: Span) {
         let mut warned: Option<u64> = None;
         for phi in phis.iter().filter(|phi| !(0.0..=1.0).contains(*phi)) {
@@ -213,7 +215,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// Floats and histograms of some cells, the latter with the series that they are of.
+/// Separates cells into floats and histograms. Each histogram is paired with the index of its series.
 fn split<'a>(cells: impl Iterator<Item = (usize, Cell<'a>)>) -> (Vec<f64>, Vec<(usize, &'a Histogram)>) {
     let (mut floats, mut histograms) = (Vec::new(), Vec::new());
     for (member, cell) in cells {
@@ -225,7 +227,7 @@ fn split<'a>(cells: impl Iterator<Item = (usize, Cell<'a>)>) -> (Vec<f64>, Vec<(
     (floats, histograms)
 }
 
-/// The sum or the mean of at least one histogram.
+/// Computes the sum or mean of one or more histograms.
 fn fold_histograms<'a>(
     op: AggregateOp,
     histograms: impl Iterator<Item = &'a Histogram>,
@@ -248,7 +250,7 @@ fn fold_histograms<'a>(
     Ok(result.expect("a group has at least one member"))
 }
 
-/// Adds the values of all rows, step by step, and writes the finished values of steps that had any.
+/// Accumulates all rows at each step, and writes the result for the steps that had a value.
 fn fold_rows<'a, A: Accumulator>(
     rows: impl Iterator<Item = crate::eval::base::block::Row<'a>>,
     result: &mut RowMut<'_>,
@@ -272,7 +274,7 @@ fn fold_rows<'a, A: Accumulator>(
     }
 }
 
-/// The labels that the group of a series has.
+/// The labels of the group that a series belongs to.
 fn group_labels(labels: &Labels, grouping: &Grouping) -> Labels {
     match grouping {
         Grouping::By(kept) if kept.is_empty() => Labels::empty(),
@@ -280,7 +282,7 @@ fn group_labels(labels: &Labels, grouping: &Grouping) -> Labels {
     }
 }
 
-/// Whether the groups have the label with this name.
+/// Whether the grouping retains the label `name`.
 pub(super) fn keeps(grouping: &Grouping, name: &str) -> bool {
     match grouping {
         Grouping::By(kept) => kept.iter().any(|label| label == name),
@@ -288,7 +290,7 @@ pub(super) fn keeps(grouping: &Grouping, name: &str) -> bool {
     }
 }
 
-/// The groups in the order in which their first series appear. Series without values make no group.
+/// Groups the series, in order of first appearance. Series without values are skipped.
 pub(super) fn groups(block: &Block, grouping: &Grouping) -> Vec<Group> {
     let mut groups: Vec<Group> = Vec::new();
     let mut index_of: HashMap<Labels, usize> = HashMap::new();

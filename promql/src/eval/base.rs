@@ -1,4 +1,4 @@
-//! What all of the evaluation builds on: blocks of columns, steps, windows, and sums.
+//! Building blocks of the evaluator: columnar blocks, step grids, range windows and accumulators.
 
 pub(crate) mod accumulators;
 pub(crate) mod block;

@@ -1,7 +1,7 @@
-//! Binary operations with a scalar. Operations between vectors are in `vector_matching`, those on two samples
-//! in `element`.
+//! Evaluates binary operations that involve a scalar. Operations between vectors are in `vector_matching`,
+//! and operations on two samples in `element`.
 //!
-//! Source: `VectorscalarBinop` of Prometheus's `engine.go`.
+//! Source: `VectorscalarBinop` in Prometheus's `engine.go`.
 
 pub(super) mod vector_matching;
 
@@ -23,7 +23,7 @@ enum ScalarSide {
 }
 
 impl Evaluator<'_> {
-    /// Applies an operator to operands that are evaluated already.
+    /// Applies an operator to already evaluated operands.
     pub(super) fn binary(
         &self,
         binary: &Binary,
@@ -82,7 +82,7 @@ impl Evaluator<'_> {
                     Ok(_) if binary.return_bool => {
                         column.set(step, SampleValue::Float(f64::from(u8::from(outcome.holds))));
                     }
-                    // A comparison that filters keeps the vector's value, whichever side it is on.
+                    // A filtering comparison keeps the vector's value, whichever side the vector is on.
                     Ok(_) if op.is_comparison() && outcome.holds => column.set(step, cell.into()),
                     Ok(_) if op.is_comparison() => {}
                     Ok(value) => column.set(step, value),
@@ -101,7 +101,7 @@ fn is_trim(op: BinaryOp) -> bool {
     matches!(op, BinaryOp::TrimLower | BinaryOp::TrimUpper)
 }
 
-/// Whether the result is no longer the metric that the operand was. Trimmed histograms still are.
+/// Whether the operation drops the metric name. Trimming a histogram does not.
 pub(super) fn drops_name(binary: &Binary) -> bool {
     binary.return_bool || binary.op.is_arithmetic()
 }

@@ -1,4 +1,4 @@
-//! Calls of functions: evaluates their arguments and selects the implementation.
+//! Evaluates function calls: evaluates the arguments and dispatches to the implementation.
 //!
 //! Source: the `Call` branch of `eval` in Prometheus's `engine.go`, and `functions.go`.
 
@@ -46,7 +46,7 @@ impl Evaluator<'_> {
         self.vector_call(call, span, grid).map(Evaluated::Vector)
     }
 
-    /// Functions that return a scalar.
+    /// Evaluates the functions that return a scalar. Returns `None` for other functions.
     fn scalar_call(&self, id: FunctionId, args: &[Expr], grid: &Grid) -> Result<Option<Vec<f64>>, EvalError> {
         let constant = |value: f64| Ok(Some(vec![value; grid.count]));
         let params = self.params;
@@ -70,7 +70,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Functions of an instant vector that need more than the values.
+    /// Evaluates the instant vector functions that are not a simple mapping of each value.
     fn vector_call(&self, call: &Call, span: Span, grid: &Grid) -> Result<Block, EvalError> {
         let args = call.args.as_slice();
         match call.function.id {
@@ -109,7 +109,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// `scalar()`: the float of the only series that has one, at each step; else NaN.
+/// Implements `scalar()`: at each step, the float of the only series that has one, and otherwise NaN.
 fn only_values(block: &Block) -> Vec<f64> {
     let mut seen = vec![0_usize; block.steps()];
     let mut values = vec![f64::NAN; block.steps()];

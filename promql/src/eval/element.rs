@@ -1,6 +1,6 @@
-//! Binary operations on two samples: floats, histograms and one of each.
+//! Binary operations on two samples, each of which is a float or a histogram.
 //!
-//! Source: `vectorElemBinop` of Prometheus's `engine.go`.
+//! Source: `vectorElemBinop` in Prometheus's `engine.go`.
 
 use std::sync::Arc;
 
@@ -16,27 +16,27 @@ use crate::histogram::{
 };
 use crate::span::Span;
 
-/// What an operation says besides its result.
+/// An annotation that an operation on two samples can produce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ElementRemark {
-    /// The operator is not for operands of these types: `float`, `histogram`.
+    /// The operator does not support these operand types, each `float` or `histogram`.
     Types(&'static str, &'static str),
-    /// Exponential and custom buckets met.
+    /// One histogram has exponential buckets and the other custom buckets.
     Layout,
-    /// Custom buckets differed.
+    /// Mismatched custom buckets were reconciled.
     Reconciled(Operation),
-    /// The operands contradict each other about a counter reset.
+    /// The counter reset hints of the operands conflict.
     ResetCollision(Operation),
 }
 
-/// The outcome for two samples.
+/// The outcome of an operation on two samples.
 #[derive(Debug)]
 pub(super) struct Outcome {
-    /// The result, or why there is none. Of a comparison, the left operand.
+    /// The result, or the reason why there is none. For a comparison, the result is the left operand.
     pub(super) value: Result<SampleValue, ElementRemark>,
     /// Whether a comparison holds; true for all other operators.
     pub(super) holds: bool,
-    /// A remark on a result that there is.
+    /// An annotation that accompanies a successful result.
     pub(super) remark: Option<ElementRemark>,
 }
 
@@ -55,7 +55,7 @@ impl Outcome {
 }
 
 impl ElementRemark {
-    /// Adds the remark on the operation at `span`.
+    /// Adds this annotation for the operation at `span`.
     pub(super) fn add_to(self, annotations: &mut Annotations, op: BinaryOp, span: Span) {
         let op = op.symbol();
         match self {
@@ -77,7 +77,7 @@ impl ElementRemark {
     }
 }
 
-/// Applies an operator that is no set operator.
+/// Applies any operator except the set operators.
 pub(super) fn combine(op: BinaryOp, left: Cell<'_>, right: Cell<'_>) -> Outcome {
     match (left, right) {
         (Cell::Float(_), Cell::Float(_)) if matches!(op, BinaryOp::TrimLower | BinaryOp::TrimUpper) => {
@@ -112,7 +112,7 @@ fn combine_histograms(op: BinaryOp, a: &Arc<Histogram>, b: &Arc<Histogram>) -> O
         BinaryOp::Subtract => {
             let mut sum = HistogramSum::from(&**a);
             let added = sum.subtract(b);
-            // A difference may decrease.
+            // A difference may decrease, so it is a gauge.
             sum.hint = CounterResetHint::Gauge;
             finished(sum, added, Operation::Subtraction)
         }
@@ -142,7 +142,7 @@ fn compacted(mut histogram: Histogram) -> SampleValue {
     shared(histogram)
 }
 
-/// The result for two numbers; 1 and 0 for comparisons.
+/// Applies an operator to two floats. Comparisons return 1 or 0.
 pub(super) fn scalar_result(op: BinaryOp, a: f64, b: f64) -> f64 {
     match op {
         BinaryOp::Add => a + b,

@@ -1,4 +1,4 @@
-//! Evaluates the syntax tree, and turns the final block into an answer.
+//! The evaluator: walks the syntax tree and converts the final block into a query result.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -22,8 +22,8 @@ use crate::eval::select::SamplePart;
 use crate::histogram::multiplied;
 use crate::span::Span;
 
-/// Evaluates a parsed expression over the data of `source`. `cancelled` is asked at least once for each
-/// series that an operation handles.
+/// Evaluates a parsed expression over the data of `source`. `cancelled` is polled at least once for each
+/// series that an operation processes.
 pub fn evaluate(
     expr: &Expr,
     params: &EvalParams,
@@ -33,8 +33,8 @@ pub fn evaluate(
     evaluate_on(&Sequential, expr, params, source, cancelled)
 }
 
-/// [`evaluate`], with independent parts of the expression on `executor`. The result is the same, bit for bit;
-/// only the reported peak of samples may differ.
+/// Like [`evaluate`], but runs independent parts of the expression on `executor`. The result is
+/// bit-identical; only the reported peak of samples may differ.
 pub fn evaluate_on(
     executor: &dyn Executor,
     expr: &Expr,
@@ -43,7 +43,7 @@ pub fn evaluate_on(
     cancelled: &(dyn Fn() -> bool + Sync),
 ) -> Result<QueryResult, EvalError> {
     match run(executor, expr, params, source, cancelled) {
-        // Parts that run at the same time hold more at the same time.
+        // Parallel parts hold more samples at once, so retry sequentially.
         Err(EvalError::TooManySamples { .. }) if executor.parts(usize::MAX) > 1 => {
             run(&OneByOne(executor), expr, params, source, cancelled)
         }
@@ -59,7 +59,7 @@ fn run(
     cancelled: &(dyn Fn() -> bool + Sync),
 ) -> Result<QueryResult, EvalError> {
     let annotations = Mutex::default();
-    // More steps than samples are refused where the first operand is evaluated.
+    // A query with more steps than the sample limit is rejected when its first operand is evaluated.
     let counts = SampleCounts::new(params.grid().count.min(params.samples_max));
     let evaluator = Evaluator {
         params,
@@ -91,9 +91,9 @@ fn approximate(Resolution { period_ms, until_ms }: Resolution) -> String {
 pub(super) enum Evaluated {
     /// One number for each step.
     Scalar(Vec<f64>),
-    /// One text for all steps.
+    /// One string for all steps.
     Text(Vec<u8>),
-    /// Series by steps.
+    /// An instant vector at each step.
     Vector(Block),
 }
 
@@ -104,16 +104,16 @@ pub(super) struct Evaluator<'a> {
     executor: &'a dyn Executor,
     pub(super) budget: Budget,
     annotations: &'a Mutex<Annotations>,
-    /// Where selectors that are evaluated now count what they read.
+    /// The counter to which selectors in the current subtree add the samples that they read.
     pub(super) counts: &'a SampleCounts,
-    /// How selectors that are evaluated now treat hints.
+    /// How selectors in the current subtree treat counter reset hints.
     pub(super) resets: ResetHints,
 }
 
-/// The result of one of several parts, with its annotations.
+/// The result of one parallel part, with its annotations.
 type Done<T> = (Result<T, EvalError>, Annotations);
 
-/// How a selector treats histograms that do not say whether there was a counter reset before them.
+/// How a selector treats histograms whose counter reset hint is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ResetHints {
     /// Leaves them as they are.
@@ -124,7 +124,7 @@ pub(super) enum ResetHints {
 }
 
 impl Evaluator<'_> {
-    /// Fails if the caller wants to stop.
+    /// Fails if the caller has cancelled the evaluation.
     pub(super) fn check_cancelled(&self) -> Result<(), EvalError> {
         if (self.cancelled)() { Err(EvalError::Cancelled) } else { Ok(()) }
     }
@@ -166,7 +166,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// The samples of a range selector or subquery at the top of an instant query.
+    /// Evaluates a range selector or subquery at the root of an instant query.
     fn matrix_answer(&self, expr: &Expr, grid: &Grid) -> Result<Value, EvalError> {
         let ranges = self.ranges((None, expr), grid)?;
         let mut matrix = Vec::new();
@@ -204,9 +204,9 @@ impl Evaluator<'_> {
         merge_duplicates(block, Duplicates::MergeDisjoint)
     }
 
-    /// Evaluates `expr` at all steps of `grid`; once only, if it is pinned to one time.
+    /// Evaluates `expr` at all steps of `grid`. A step-invariant expression is evaluated only once.
     fn eval_unless_invariant(&self, expr: &Expr, grid: &Grid) -> Result<Evaluated, EvalError> {
-        // Of a binary expression the operands are asked: chains of operators may be long.
+        // Binary expressions are checked per operand, because operator chains may be long.
         if grid.count <= 1 || matches!(expr.kind, ExprKind::Binary(_)) || !is_step_invariant(expr) {
             return self.eval(expr, grid);
         }
@@ -221,17 +221,17 @@ impl Evaluator<'_> {
         })
     }
 
-    /// The same evaluation with other rules for the hints of what is selected.
+    /// Returns this evaluator with different handling of counter reset hints.
     pub(super) fn with_resets(&self, resets: ResetHints) -> Evaluator<'_> {
         Evaluator { resets, budget: self.budget.clone(), ..*self }
     }
 
-    /// The same evaluation, counting what it reads elsewhere.
+    /// Returns this evaluator with a different sample counter.
     pub(super) fn counting_into<'b>(&'b self, counts: &'b SampleCounts) -> Evaluator<'b> {
         Evaluator { counts, budget: self.budget.clone(), ..*self }
     }
 
-    /// Into how many parts work of this size shall be cut (see [`Executor::parts`]).
+    /// The number of parts into which work of this size should be split (see [`Executor::parts`]).
     pub(super) fn parts(&self, work: usize) -> usize {
         self.executor.parts(work).max(1)
     }
@@ -259,7 +259,7 @@ impl Evaluator<'_> {
         done.collect()
     }
 
-    /// What there is to say besides the result.
+    /// The annotations of the evaluation.
     pub(super) fn annotations(&self) -> MutexGuard<'_, Annotations> {
         self.annotations.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -267,7 +267,7 @@ impl Evaluator<'_> {
     /// Evaluates `expr` at all steps of `grid`.
     pub(super) fn eval(&self, expr: &Expr, grid: &Grid) -> Result<Evaluated, EvalError> {
         self.check_cancelled()?;
-        // Each level of the tree holds a few columns besides its blocks: scalars and scratch space.
+        // Each level of the tree holds a few columns besides its blocks, for scalars and scratch space.
         let mut columns = self.budget.charge();
         columns.grow(grid.count)?;
         match &expr.kind {
@@ -292,7 +292,8 @@ impl Evaluator<'_> {
         }
     }
 
-    /// A chain of operators leans to the left and may be long: it is evaluated in a loop.
+    /// Evaluates a left-associative chain of operators. It uses a loop instead of recursion, because chains
+    /// may be long.
     fn binary_chain(&self, binary: &Binary, span: Span, grid: &Grid) -> Result<Evaluated, EvalError> {
         let mut chain = vec![(binary, span)];
         let mut innermost: &Expr = &binary.left;
@@ -302,7 +303,7 @@ impl Evaluator<'_> {
         }
         let rights = chain.iter().rev().map(|(binary, _)| -> &Expr { &binary.right });
         let operands: Vec<&Expr> = std::iter::once(innermost).chain(rights).collect();
-        // As many operands at a time as can be evaluated at the same time.
+        // Evaluate as many operands at once as the executor can run in parallel.
         let several_read = operands.iter().filter(|operand| reads_data(operand)).nth(1).is_some();
         let width = if several_read { self.parts(usize::MAX) } else { 1 };
         let mut left: Option<Evaluated> = None;
@@ -338,7 +339,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Evaluates an operand that the type check found to be a vector.
+    /// Evaluates an operand that the type checker has verified to be an instant vector.
     pub(super) fn vector(&self, expr: &Expr, grid: &Grid) -> Result<Block, EvalError> {
         match self.eval_unless_invariant(expr, grid)? {
             Evaluated::Vector(block) => Ok(block),
@@ -346,7 +347,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Evaluates an operand that the type check found to be a scalar: a number for each step.
+    /// Evaluates an operand that the type checker has verified to be a scalar, giving one number per step.
     pub(super) fn scalar(&self, expr: &Expr, grid: &Grid) -> Result<Vec<f64>, EvalError> {
         match self.eval_unless_invariant(expr, grid)? {
             Evaluated::Scalar(values) => Ok(values),
@@ -354,7 +355,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// The bytes of an operand that the type check found to be a string.
+    /// Evaluates an operand that the type checker has verified to be a string.
     pub(super) fn text(&self, expr: &Expr, grid: &Grid) -> Result<Vec<u8>, EvalError> {
         match self.eval(expr, grid)? {
             Evaluated::Text(bytes) => Ok(bytes),
@@ -362,7 +363,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Removes the names of all series, now or in the end.
+    /// Drops the metric name of all series, or marks it for delayed removal.
     pub(super) fn drop_names(&self, mut block: Block, duplicates: Duplicates) -> Result<Block, EvalError> {
         if self.delays_name_removal() {
             block.names.iter_mut().for_each(|name| name.drop_name = true);
@@ -375,7 +376,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// Whether any selector is in the expression.
+/// Whether the expression contains a selector.
 fn reads_data(expr: &Expr) -> bool {
     let mut open = vec![expr];
     while let Some(expr) = open.pop() {
@@ -387,7 +388,8 @@ fn reads_data(expr: &Expr) -> bool {
     false
 }
 
-/// An expression built by hand rather than parsed may have operands of the wrong type.
+/// The error for an operand of the wrong type, which is possible only in an expression that was not built by
+/// the parser.
 fn wrong_type(wanted: &str) -> EvalError {
     EvalError::Invalid(format!("expected an expression of type {wanted}"))
 }
@@ -418,7 +420,7 @@ mod tests {
     use super::*;
     use crate::{SelectorRequest, SourceError, parse};
 
-    /// One series with a sample each second.
+    /// A source with one series that has a sample every second.
     struct Seconds;
 
     impl Source for Seconds {
@@ -454,7 +456,7 @@ mod tests {
         }
     }
 
-    /// Cuts everything, and counts how often it is asked to run parts.
+    /// An executor that splits all work, and counts the calls to `run`.
     struct Cutting(AtomicUsize);
 
     impl Executor for Cutting {
@@ -475,7 +477,8 @@ mod tests {
         let expr = parse("x[5m]").expect("valid");
         let error = evaluate_on(&cutting, &expr, &little, &Seconds, &|| false).expect_err("too much");
         assert!(matches!(error, EvalError::TooManySamples { limit: 10 }), "{error}");
-        // The smallest budget that is enough one after the other is enough in parts: it is tried again in order.
+        // The smallest budget that suffices sequentially also suffices in parallel, because of the sequential
+        // retry.
         let expr = parse("sum_over_time(x[1m]) + sum_over_time(x[2m])").expect("valid");
         let fits = |max: usize, executor: &dyn Executor| {
             let params = EvalParams { samples_max: max, ..EvalParams::instant(TimestampMs(1_000_000)) };
@@ -491,7 +494,7 @@ mod tests {
         assert!(cutting.0.into_inner() > 0, "the operands were evaluated in parts");
     }
 
-    /// What is looked at by each step, and what of that was read at it.
+    /// Checks the queryable and read samples of each step.
     #[test]
     fn samples_are_counted_by_step() {
         let counts = |query: &str| {
@@ -506,7 +509,7 @@ mod tests {
         assert_eq!(counts("rate(x[5s])"), (vec![5, 5, 5], vec![5, 1, 1]));
         assert_eq!(counts("x + x"), (vec![2, 2, 2], vec![2, 2, 2]));
         assert_eq!(counts("sum_over_time(x[4s] @ 9)"), (vec![4, 4, 4], vec![4, 0, 0]));
-        // The windows hold two results each; what the subquery read, it read for all of them.
+        // Each window holds two subquery results. The subquery's own reads are counted once for all steps.
         assert_eq!(counts("max_over_time(rate(x[2s])[4s:2s])"), (vec![2, 2, 2], vec![6, 0, 0]));
         assert_eq!(counts("1 + time()"), (vec![0; 3], vec![0; 3]));
     }

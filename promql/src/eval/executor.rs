@@ -1,28 +1,28 @@
-//! The threads and the memory of an evaluation: this crate has none of its own, so the caller provides them.
+//! The executor trait, through which the caller provides threads and a memory budget to an evaluation.
 
 use saturn_model::Memory;
 
-/// Runs parts of an evaluation, at the same time if it can. Results do not depend on it.
+/// Runs the parts of an evaluation, in parallel if possible. Results do not depend on the executor.
 pub trait Executor: Sync {
-    /// The number of parts for work of this size, at least 1. The size counts samples or steps of one series,
-    /// which take some nanoseconds each; `usize::MAX` if it is unknown.
+    /// The number of parts for work of this size, at least 1. The size is a number of samples or steps, each
+    /// of which takes a few nanoseconds; `usize::MAX` means unknown.
     fn parts(&self, work: usize) -> usize;
 
-    /// Calls `part` once with each number below `parts`, in any order and from any threads, and returns when all calls
-    /// have. A part may itself call this.
+    /// Calls `part` once for each index below `parts`, in any order and on any threads, and returns when all
+    /// calls have finished. A part may call `run` recursively.
     fn run(&self, parts: usize, part: &(dyn Fn(usize) + Sync));
 
-    /// What holds the results, those in between included.
+    /// The memory budget for final and intermediate results.
     fn memory(&self) -> Memory {
         Memory::unlimited()
     }
 }
 
-/// One part after the other, on the caller's thread.
+/// An executor that runs all parts sequentially on the caller's thread.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sequential;
 
-/// The same, with the memory of another executor.
+/// A sequential executor that uses the memory budget of another executor.
 pub(crate) struct OneByOne<'a>(pub(crate) &'a dyn Executor);
 
 impl Executor for OneByOne<'_> {

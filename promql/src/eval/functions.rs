@@ -1,4 +1,4 @@
-//! The functions of the language, a family a file.
+//! Implementations of the PromQL functions, with one module per family.
 
 pub(crate) mod calendar;
 pub(crate) mod extended;

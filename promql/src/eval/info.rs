@@ -1,7 +1,7 @@
-//! `info`: adds the labels of info metrics to the series that they describe.
+//! The `info` function, which adds the labels of info metrics to the series that they describe.
 //!
-//! A series and an info series belong together if they agree on the identifying labels, `instance` and `job`.
-//! Source: Prometheus's `info.go`.
+//! A series matches an info series if they have the same identifying labels, `instance` and `job`. Source:
+//! Prometheus's `info.go`.
 
 use std::collections::HashMap;
 
@@ -20,11 +20,11 @@ use crate::eval::select::SamplePart;
 const IDENTIFYING_LABELS: [&str; 2] = ["instance", "job"];
 const DEFAULT_INFO_METRIC: &str = "target_info";
 
-/// The conditions of the second argument.
+/// The matchers of the second argument.
 struct InfoMatchers {
-    /// Which metrics are info metrics.
+    /// Matchers on the metric name, which select the info metrics.
     names: Vec<Matcher>,
-    /// Which of their labels are wanted, and what they must be; all if there is none.
+    /// Matchers on data labels, which select and constrain the labels to add. If empty, all labels are added.
     data: Vec<Matcher>,
 }
 
@@ -38,7 +38,7 @@ impl InfoMatchers {
             unique_matchers(selector).into_iter().partition(|matcher| matcher.name() == METRIC_NAME);
         let default = match (names.is_empty(), names.iter().any(is_positive)) {
             (true, _) => Matcher::new(METRIC_NAME, MatchOp::Equal, DEFAULT_INFO_METRIC),
-            // Conditions that only exclude do so from all info metrics.
+            // If all name matchers are negative, they apply to all info metrics.
             (false, false) => Matcher::new(METRIC_NAME, MatchOp::Regex, ".+_info"),
             (false, true) => return Self { names, data },
         };
@@ -51,7 +51,7 @@ impl InfoMatchers {
         self.names.iter().all(|matcher| matcher.matches(name))
     }
 
-    /// Whether a series without any info series is left out.
+    /// Whether a series without a matching info series is dropped.
     fn need_info(&self) -> bool {
         self.data.iter().any(|matcher| !matcher.matches_empty())
     }
@@ -65,7 +65,7 @@ fn is_positive(matcher: &Matcher) -> bool {
     matches!(matcher.op(), MatchOp::Equal | MatchOp::Regex)
 }
 
-/// The time at which the first selector in `expr` looks.
+/// The reference time of the first selector in `expr`.
 fn reference_of(expr: &Expr, params: &EvalParams) -> Reference {
     let mut open = vec![(expr, Reference::STEP)];
     while let Some((expr, reference)) = open.pop() {
@@ -80,7 +80,7 @@ fn reference_of(expr: &Expr, params: &EvalParams) -> Reference {
     Reference::STEP
 }
 
-/// The info series that a call of `info` may need.
+/// The read request for the info series that a call of `info` may need.
 pub(super) fn info_request(args: &[Expr], grid: &Grid, params: &EvalParams) -> SelectorRequest {
     let InfoMatchers { mut names, data } = InfoMatchers::of(args);
     names.extend(data);
@@ -99,14 +99,14 @@ pub(super) fn info_request(args: &[Expr], grid: &Grid, params: &EvalParams) -> S
     }
 }
 
-/// What series and info series have to agree on.
+/// The values of the identifying labels.
 type Identity = [Option<String>; 2];
 
 fn identity(labels: &Labels) -> Identity {
     IDENTIFYING_LABELS.map(|name| labels.get(name).filter(|value| !value.is_empty()).map(str::to_owned))
 }
 
-/// Info series at one step: metric and identity, the series' index and its sample's time.
+/// The info series at one step: maps metric name and identity to the series' index and its sample's time.
 type InfoAt<'a> = HashMap<(&'a str, &'a Identity), (usize, f64)>;
 
 impl Evaluator<'_> {
@@ -152,8 +152,8 @@ impl Evaluator<'_> {
         Ok(result.block)
     }
 
-    /// The info series, with values and with the samples' own times: those that agree with any of the base
-    /// series on each identifying label.
+    /// Loads the values and sample timestamps of the info series that match some base series on each
+    /// identifying label.
     fn info_series(
         &self,
         args: &[Expr],
@@ -181,7 +181,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// The info series of a step. Of those that say something about the same, the newest counts.
+/// Collects the info series at one step. If several have the same metric and identity, the newest is used.
 fn info_at<'a>(
     (values, times): &'a (Block, Block),
     identities: &'a [Identity],
@@ -218,7 +218,8 @@ fn info_at<'a>(
     Ok(info)
 }
 
-/// The labels of a series with those of its info series. Nothing if it needs an info series and has none.
+/// Adds the labels of the info series to a series. Returns `None` if an info series is required and there is
+/// none.
 fn with_info<'a>(
     base: &Labels,
     info: impl Iterator<Item = &'a Labels>,

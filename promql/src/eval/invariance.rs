@@ -1,12 +1,12 @@
-//! Whether an expression has the same value at every step, because `@` pins all that it reads, or the same value at a step in every
-//! query that has it.
+//! Static checks of expressions: whether the value is the same at every step, because `@` pins all reads, and
+//! whether the value at a step is independent of the query's range.
 //!
-//! The former is evaluated once. Source: `PreprocessExpr` of Prometheus's `engine.go`.
+//! A step-invariant expression is evaluated only once. Source: `PreprocessExpr` in Prometheus's `engine.go`.
 
 use crate::ast::{DurationSetting, Expr, ExprKind, Extension, TimeModifiers, VectorSelector};
 use crate::functions::FunctionId;
 
-/// Whether `expr` reads data, and all of it at pinned times, and nothing in it looks at the step's own time.
+/// Whether `expr` reads data, reads it only at pinned times, and does not use the step's time.
 pub(super) fn is_step_invariant(expr: &Expr) -> bool {
     let mut reads = false;
     let mut open = vec![expr];
@@ -24,7 +24,7 @@ pub(super) fn is_step_invariant(expr: &Expr) -> bool {
                     return false;
                 }
             }
-            // What is inside of a pinned subquery has the subquery's own steps.
+            // The inside of a pinned subquery is evaluated at the subquery's own steps.
             ExprKind::Subquery(subquery) if subquery.time.at.is_some() => {
                 reads = true;
                 continue;
@@ -39,8 +39,8 @@ pub(super) fn is_step_invariant(expr: &Expr) -> bool {
     reads
 }
 
-/// Whether the value at a step follows from the samples up to its time alone: neither from other steps, nor from where the query begins
-/// and ends.
+/// Whether the value at a step depends only on the samples up to that step, and not on other steps or on the
+/// query's start and end.
 pub fn is_same_in_every_range(expr: &Expr) -> bool {
     let is_fixed = |duration: &DurationSetting| matches!(duration, DurationSetting::Fixed(0..));
     let looks_back = |time: &TimeModifiers| time.at.is_none() && time.offset.as_ref().is_none_or(is_fixed);
@@ -71,7 +71,7 @@ pub fn is_same_in_every_range(expr: &Expr) -> bool {
     true
 }
 
-/// Whether a function looks at the step's own time.
+/// Whether a function uses the step's time.
 fn depends_on_step(id: FunctionId, args: &[Expr]) -> bool {
     match id {
         FunctionId::DayOfMonth
@@ -83,7 +83,7 @@ fn depends_on_step(id: FunctionId, args: &[Expr]) -> bool {
         | FunctionId::Month
         | FunctionId::Year => args.is_empty(),
         FunctionId::PredictLinear | FunctionId::Time => true,
-        // Of a selector, the samples' own times.
+        // For a selector, `timestamp` uses the samples' timestamps instead.
         FunctionId::Timestamp => {
             !args.first().is_some_and(|arg| matches!(arg.without_parens().kind, ExprKind::VectorSelector(_)))
         }

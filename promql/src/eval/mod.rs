@@ -1,10 +1,12 @@
-//! Evaluation: a series at a time over columns of steps.
+//! The PromQL evaluator, which processes one series at a time across all steps.
 //!
-//! Every vector is a dense [`base::block::Block`] of series by steps; an instant query is a range query with one step.
-//! Selectors decode each series once and move their window along it. Nothing here does IO: data comes from a
-//! [`Source`], which gets exactly the requests that [`selector_requests`] lists.
+//! Every vector is a dense [`base::block::Block`] of series by steps, and an instant query is a range query
+//! with one step. Selectors decode each series once and slide their window along it. This module does no IO:
+//! data comes from a [`Queryable`] source, which receives exactly the requests that [`selector_requests`]
+//! lists.
 //!
-//! Source of the rules: Prometheus's `promql/engine.go` and `functions.go` (3.x); file by file below.
+//! The semantics follow Prometheus's `promql/engine.go` and `functions.go` (3.x). Each submodule names its
+//! source.
 
 mod aggregate;
 mod base;

@@ -1,4 +1,4 @@
-//! Which data an evaluation will read.
+//! Plans the reads of an evaluation, so that the caller can fetch the data first.
 
 use crate::ast::{Expr, ExprKind};
 use crate::error::EvalError;
@@ -10,17 +10,18 @@ use crate::eval::invariance::is_step_invariant;
 use crate::eval::selector_aggregate::SelectorAggregate;
 use crate::functions::FunctionId;
 
-/// What an evaluation asks its source for.
+/// A request that an evaluation makes to its source.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DataRequest {
     /// All samples of a selector.
     Series(SelectorRequest),
-    /// An aggregation of a selector. A source that cannot compute it is asked for the selector instead.
+    /// An aggregation of a selector to push down. If the source cannot compute it, the selector is read
+    /// instead.
     Aggregate(Box<SelectorAggregate>),
 }
 
 impl DataRequest {
-    /// The selector that it is about.
+    /// The selector that the request reads.
     pub fn selector(&self) -> &SelectorRequest {
         match self {
             Self::Series(request) => request,
@@ -29,8 +30,8 @@ impl DataRequest {
     }
 }
 
-/// [`selector_requests`], but with aggregations that the source can compute. These are selectors that the
-/// expression uses once, so that nothing is read twice.
+/// Like [`selector_requests`], but includes aggregations that can be pushed down. Only selectors that the
+/// expression uses once are pushed down, so that nothing is read twice.
 pub fn data_requests(expr: &Expr, params: &EvalParams) -> Vec<DataRequest> {
     let mut requests: Vec<DataRequest> = Vec::new();
     walk(expr, params, |request| {
@@ -42,8 +43,8 @@ pub fn data_requests(expr: &Expr, params: &EvalParams) -> Vec<DataRequest> {
     requests
 }
 
-/// Every request that [`evaluate`](crate::evaluate) will make to its source, each once. Empty parts of an
-/// expression, and those that the evaluation refuses, need none.
+/// Lists every distinct request that [`evaluate`](crate::evaluate) will make to its source. Subexpressions
+/// that have no steps, or that the evaluation rejects, need no request.
 pub fn selector_requests(expr: &Expr, params: &EvalParams) -> Vec<SelectorRequest> {
     let mut requests = Vec::new();
     walk(expr, params, |request| {
@@ -54,7 +55,7 @@ pub fn selector_requests(expr: &Expr, params: &EvalParams) -> Vec<SelectorReques
     requests
 }
 
-/// Gives all requests to `each`, in the order of the selectors in the expression.
+/// Calls `each` with every request, in the order of the selectors in the expression.
 fn walk(expr: &Expr, params: &EvalParams, mut each: impl FnMut(DataRequest)) {
     let mut open = vec![(expr, once_if_invariant(expr, params.grid()), Look::Samples)];
     while let Some((expr, grid, look)) = open.pop() {
@@ -101,8 +102,8 @@ fn request_of_node(
     })
 }
 
-/// The steps at which evaluation looks at an operand. Of a chain of operators it looks at the ends only, as
-/// chains may be long.
+/// The steps at which an operand is evaluated: only one if it is step-invariant. For an operator chain, only
+/// the leaves are checked, because chains may be long.
 fn once_if_invariant(expr: &Expr, grid: Grid) -> Grid {
     let looked_at = !matches!(
         expr.kind,
@@ -111,7 +112,7 @@ fn once_if_invariant(expr: &Expr, grid: Grid) -> Grid {
     if grid.count > 1 && looked_at && is_step_invariant(expr) { Grid { count: 1, ..grid } } else { grid }
 }
 
-/// The operands that are evaluated. The second argument of `info` is not: it selects labels.
+/// The operands that are evaluated. This excludes the second argument of `info`, which only selects labels.
 fn read_children(expr: &Expr) -> Vec<&Expr> {
     let mut children = expr.children();
     if matches!(&expr.kind, ExprKind::Call(call) if call.function.id == FunctionId::Info) {

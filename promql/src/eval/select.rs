@@ -1,7 +1,7 @@
-//! Instant selectors: the newest sample in the lookback window of each step.
+//! Evaluates instant selectors: the newest sample in the lookback window of each step.
 //!
-//! The window is open on the left: a sample exactly `lookback` old is not seen. A stale marker ends
-//! the series until its next sample. `smoothed` selectors interpolate between the samples around the step.
+//! The window is left-open, so a sample that is exactly `lookback` old is excluded. A stale marker ends the
+//! series until its next sample. `smoothed` selectors interpolate between the samples around the step.
 
 use std::sync::Arc;
 
@@ -24,16 +24,16 @@ use crate::span::Span;
 /// Which part of a sample an instant selector yields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SamplePart {
-    /// Its value.
+    /// The sample's value.
     Value,
-    /// Its own time in seconds, for `timestamp()`.
+    /// The sample's timestamp in seconds, for `timestamp()`.
     Timestamp,
-    /// Its start timestamp in seconds, for `start_timestamp()`.
+    /// The sample's start timestamp in seconds, for `start_timestamp()`.
     StartTimestamp,
 }
 
 impl Evaluator<'_> {
-    /// An instant selector on all steps of `grid`.
+    /// Evaluates an instant selector at all steps of `grid`.
     pub(super) fn instant_selector(
         &self,
         selector: &VectorSelector,
@@ -52,7 +52,7 @@ impl Evaluator<'_> {
         self.instant_samples(&request, reference, grid, part)
     }
 
-    /// The newest samples that a request has at what `reference` makes of each step.
+    /// Selects the newest sample of each series of `request` at the reference time of each step.
     pub(super) fn instant_samples(
         &self,
         request: &SelectorRequest,
@@ -130,7 +130,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// A sample of a series of either kind.
+/// A reference to a float or histogram sample of a series.
 struct Found<'a> {
     series: &'a SeriesColumns,
     timestamp: i64,
@@ -178,8 +178,8 @@ impl Found<'_> {
     }
 }
 
-/// How many of the ascending `timestamps` are at or before `time`. Looks at the next few one by one, as
-/// steps are usually close, then halves.
+/// The number of ascending `timestamps` at or before `time`. It scans the first few linearly, because steps
+/// are usually close together, and then uses binary search.
 pub(super) fn advance(timestamps: &[i64], time: i64) -> usize {
     const NEAR: usize = 8;
     match timestamps.iter().take(NEAR).position(|t| *t > time) {
@@ -189,7 +189,7 @@ pub(super) fn advance(timestamps: &[i64], time: i64) -> usize {
     }
 }
 
-/// What all samples of a selection cost of the budget.
+/// The budget cost of all selected samples.
 pub(super) fn sample_cost(selected: &Arc<[SeriesColumns]>) -> usize {
     let histograms = |series: &SeriesColumns| -> usize {
         series.histograms.values.iter().map(|histogram| histogram_cost(histogram)).sum()
@@ -197,7 +197,8 @@ pub(super) fn sample_cost(selected: &Arc<[SeriesColumns]>) -> usize {
     selected.iter().map(|series| series.timestamps.len() + histograms(series)).sum()
 }
 
-/// The order of series that everything else relies on.
+/// Returns the indexes of the series sorted by labels, which is the order that the rest of the evaluator
+/// relies on.
 pub(super) fn sorted_by_labels(selected: &Arc<[SeriesColumns]>) -> Vec<usize> {
     let mut order: Vec<usize> = (0..selected.len()).collect();
     if !selected.is_sorted_by(|a, b| a.labels <= b.labels) {

@@ -1,10 +1,11 @@
-//! Aggregations of one selector, such as `sum by (job) (rate(x[5m]))`, computed where the samples are: series by
-//! series, in any order, in parts that are merged later. Only one series needs to be in memory at a time.
+//! Aggregation pushdown: computes an aggregation of one selector, such as `sum by (job) (rate(x[5m]))`, where
+//! the samples are stored. Series are added one at a time and in any order to partial aggregates, which are
+//! merged later. Only one series needs to be in memory at a time.
 //!
-//! The values of a series are those of the evaluator, bit for bit, because both use the same functions. Sums and
-//! means of a group add the same numbers in another order, with compensation, so they are equal up to rounding.
-//! Some cases need all series at once: duplicates after the removal of names, native histograms, and annotations
-//! about them. Such series are refused here, and the evaluator reads the selector in the normal way.
+//! The per-series values are bit-identical to the evaluator's, because both use the same functions. Sums and
+//! means of a group add the same numbers in a different order, with compensation, so they are equal up to
+//! rounding. Some cases need all series at once: duplicates after name removal, native histograms, and
+//! annotations about them. Such series are rejected here, and the evaluator then reads the selector normally.
 
 use saturn_model::{LeftOut, METRIC_NAME, MatchOp, SeriesColumns, is_stale_nan};
 use serde::{Deserialize, Serialize};
@@ -29,43 +30,44 @@ mod partial;
 use layout::{Layout, Layouts};
 pub use partial::PartialGroups;
 
-/// An aggregation of one selector on the steps of a query.
+/// The plan of a pushed-down aggregation: one selector, an optional range function and an aggregation, on the
+/// steps of a query.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SelectorAggregate {
     request: SelectorRequest,
     op: AggregateOp,
     grouping: Grouping,
-    /// `None`: the newest sample.
+    /// The range function; `None` for an instant selector.
     function: Option<FunctionId>,
     range_ms: i64,
     lookback_ms: i64,
     starts: StartTimestamps,
     reference: Reference,
     grid: Grid,
-    /// Of the selector in the query.
+    /// The position of the selector in the query.
     span: Span,
 }
 
-/// A series that cannot be aggregated separately, or too many groups.
+/// Pushdown is not possible, because a series cannot be aggregated on its own or there are too many groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the selector must be read as a whole")]
 pub struct NotApart;
 
-/// Adds series to an aggregation, one by one.
+/// Computes a partial aggregate by adding one series at a time.
 #[derive(Debug)]
 pub struct SeriesFold {
     plan: SelectorAggregate,
     computation: Computation,
     layouts: Layouts,
     groups: PartialGroups,
-    /// The series' values by step, as far as there are any.
+    /// The steps at which the current series has a value. `values` holds those values.
     steps: Vec<u32>,
     values: Vec<f64>,
-    /// The samples that are no stale markers.
+    /// Scratch buffer for the current series without its stale markers.
     clean: SeriesColumns,
 }
 
-/// How the value of a step comes of a series.
+/// How the value at a step is computed from a series.
 #[derive(Clone, Copy, Debug)]
 enum Computation {
     Newest,
@@ -98,7 +100,7 @@ impl Computation {
 }
 
 impl SelectorAggregate {
-    /// The aggregation as one of a selector, if it is one whose parts can be merged.
+    /// Returns the pushdown plan for an aggregation, if it is a mergeable aggregation of one selector.
     pub(super) fn of(aggregate: &Aggregate, grid: &Grid, params: &EvalParams) -> Option<Self> {
         use AggregateOp::{Avg, Count, Max, Min, Sum};
         let Aggregate { op, expr, param: None, grouping } = aggregate else { return None };
@@ -122,7 +124,7 @@ impl SelectorAggregate {
         if function.is_some() && !params.resolutions.is_empty() {
             return None;
         }
-        // Where names go, series of several metrics could become the same.
+        // If metric names are dropped, series of different metrics could end up with the same labels.
         if selector.extension.is_some() || drops_names(function) && metric_of(selector).is_none() {
             return None;
         }
@@ -140,12 +142,12 @@ impl SelectorAggregate {
         })
     }
 
-    /// What is to be read for it.
+    /// The read request for the selector.
     pub fn request(&self) -> &SelectorRequest {
         &self.request
     }
 
-    /// What each step sees: after the first time, up to the second.
+    /// The window of a step: its exclusive start and inclusive end.
     fn sight(&self, step: usize) -> (i64, i64) {
         let end = self.reference.at(self.grid.time(step));
         let back_ms = if self.function.is_some() { self.range_ms } else { self.lookback_ms };
@@ -153,12 +155,12 @@ impl SelectorAggregate {
     }
 }
 
-/// Whether series lose their names.
+/// Whether the function drops the metric name.
 fn drops_names(function: Option<FunctionId>) -> bool {
     !matches!(function, None | Some(FunctionId::FirstOverTime | FunctionId::LastOverTime))
 }
 
-/// The metric whose series are selected, if it is only one.
+/// The name of the selected metric, if the selector matches exactly one.
 fn metric_of(selector: &VectorSelector) -> Option<&str> {
     let is_name = |matcher: &&saturn_model::Matcher| {
         matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal && !matcher.value().is_empty()
@@ -167,7 +169,7 @@ fn metric_of(selector: &VectorSelector) -> Option<&str> {
 }
 
 impl SeriesFold {
-    /// Without any series yet.
+    /// Creates an aggregator without any series.
     pub fn new(plan: SelectorAggregate) -> Self {
         let computation =
             Computation::of(plan.function).expect("a plan is only made of what can be computed");
@@ -182,11 +184,11 @@ impl SeriesFold {
         }
     }
 
-    /// Adds a series, with its samples in the range of [`SelectorAggregate::request`] at least. Each series may be
-    /// added once.
+    /// Adds a series, which must contain at least its samples in the range of [`SelectorAggregate::request`].
+    /// Each series may be added only once.
     ///
     /// # Errors
-    /// [`NotApart`]: the whole aggregation must be computed otherwise.
+    /// [`PushdownUnsupported`] if the whole aggregation must be computed by the evaluator instead.
     pub fn add(&mut self, series: &SeriesColumns) -> Result<(), NotApart> {
         let knows_starts = || series.start_timestamps.iter().any(|start| *start != 0);
         if !series.histograms.values.is_empty()
@@ -219,7 +221,7 @@ impl SeriesFold {
         Ok(())
     }
 
-    /// What came of all series.
+    /// Returns the partial aggregate of all added series.
     pub fn finish(mut self) -> PartialGroups {
         self.layouts.finish(&mut self.groups.counts);
         self.groups
@@ -235,7 +237,8 @@ impl SeriesFold {
         };
         let layout =
             self.layouts.of((timestamps, &left_out.counts), (&self.plan, change), &mut self.groups.counts);
-        // A counter that never falls is computed as usual: the layout knows how many samples there are.
+        // A counter without resets takes the normal path, because the layout already includes the omitted
+        // samples in its counts.
         let is_usual = change.is_some() && !falls(values) && left_out.figures.iter().all(|lost| *lost == 0.0);
         let is_thinned = !left_out.is_empty() && !is_usual;
         let thinned = self.plan.function.filter(|function| is_thinned && thinned::counts(*function));
@@ -282,7 +285,7 @@ impl SeriesFold {
     }
 }
 
-/// `rate` and the like of each window.
+/// Computes `rate`, `increase` or `delta` for each window.
 fn changes(layout: &Layout, values: &[f64], steps: &mut Vec<u32>, results: &mut Vec<f64>) {
     let falls = falls(values);
     for (window, timing) in layout.windows.iter().zip(&layout.timings) {
@@ -294,7 +297,7 @@ fn changes(layout: &Layout, values: &[f64], steps: &mut Vec<u32>, results: &mut 
     }
 }
 
-/// Sums and means of each window, several at a time.
+/// Computes the sum or mean of each window, several windows at a time.
 fn folds(layout: &Layout, values: &[f64], fold: Fold, steps: &mut Vec<u32>, results: &mut Vec<f64>) {
     steps.extend(layout.windows.iter().map(|window| window.step));
     let (several, rest) = layout.windows.as_chunks::<LANES>();
@@ -306,7 +309,7 @@ fn folds(layout: &Layout, values: &[f64], fold: Fold, steps: &mut Vec<u32>, resu
 }
 
 impl Layout {
-    /// The windows with what is in them.
+    /// Iterates over the windows with their samples.
     fn views<'a>(
         &'a self,
         plan: &'a SelectorAggregate,
@@ -336,7 +339,7 @@ impl Layout {
 }
 
 impl Evaluator<'_> {
-    /// The aggregation as the source computed it, if it did.
+    /// Returns the result of the aggregation if the source has computed it by pushdown.
     pub(super) fn aggregate_at_source(
         &self,
         aggregate: &Aggregate,

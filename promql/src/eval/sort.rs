@@ -1,7 +1,7 @@
-//! `sort`, `sort_desc`, `sort_by_label` and `sort_by_label_desc`.
+//! The sort functions `sort`, `sort_desc`, `sort_by_label` and `sort_by_label_desc`.
 //!
-//! The order of series is part of an instant query's answer only; results of range queries are always
-//! ordered by labels.
+//! The order of series is significant only in instant queries. Results of range queries are always ordered by
+//! labels.
 
 use std::cmp::Ordering;
 
@@ -17,13 +17,13 @@ pub(super) enum Order {
     Ascending,
     /// By value, largest first.
     Descending,
-    /// By these labels in turn, then by all.
+    /// By these labels in turn, and then by the full label set.
     ByLabels(Vec<String>),
-    /// The reverse of it.
+    /// The reverse of `ByLabels`.
     ByLabelsDescending(Vec<String>),
 }
 
-/// The order of a block's series at its only step, as indexes.
+/// Returns the sorted indexes of the series in a block that has one step.
 pub(super) fn sorted_indexes(block: &Block, order: &Order) -> Vec<usize> {
     let mut indexes: Vec<usize> = (0..block.len()).filter(|index| block.row(*index).present[0]).collect();
     let value = |index: &usize| block.row(*index).values[0];
@@ -46,8 +46,8 @@ fn by_labels(a: &Labels, b: &Labels, names: &[String]) -> Ordering {
         .unwrap_or_else(|| a.cmp(b))
 }
 
-/// Orders texts so that `a2` comes before `a10`: runs of digits are compared as numbers. Source: the Go
-/// package `facette/natsort`.
+/// Natural sort order, in which `a2` comes before `a10` because runs of digits are compared as numbers.
+/// Source: the Go package `facette/natsort`.
 fn natural_order(a: &str, b: &str) -> Ordering {
     let (mut left, mut right) = (chunks(a), chunks(b));
     loop {
@@ -67,7 +67,7 @@ fn natural_order(a: &str, b: &str) -> Ordering {
     }
 }
 
-/// Runs of digits and runs of anything else.
+/// Splits a string into runs of digits and runs of other characters.
 fn chunks(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = text;
     std::iter::from_fn(move || {

@@ -1,4 +1,4 @@
-//! Where the buckets of a histogram begin and end.
+//! Computes the bucket boundaries of native histograms.
 
 use saturn_model::{Buckets, Histogram};
 
@@ -13,7 +13,7 @@ pub struct HistogramBucket {
     pub lower_inclusive: bool,
     /// Whether the upper bound itself belongs to the bucket.
     pub upper_inclusive: bool,
-    /// How many observations it has.
+    /// The number of observations in the bucket.
     pub count: f64,
 }
 
@@ -24,9 +24,9 @@ pub(super) enum Side {
     Negative,
 }
 
-/// All buckets from the lowest to the highest, those without observations included; the zero bucket only if
-/// it has observations. Buckets that overlap the zero bucket end where it begins. The API prints those whose
-/// count is not zero.
+/// Returns all buckets from lowest to highest, including empty ones. The zero bucket is included only if it
+/// has observations. Buckets that overlap the zero bucket are clipped to its bounds. The API prints only the
+/// non-empty buckets.
 pub fn histogram_buckets(histogram: &Histogram) -> Vec<HistogramBucket> {
     let threshold = histogram.zero_threshold;
     let mut buckets: Vec<HistogramBucket> = side_buckets(histogram, Side::Negative).collect();
@@ -56,9 +56,9 @@ pub(super) fn zero_bucket(histogram: &Histogram) -> HistogramBucket {
     }
 }
 
-/// The buckets of one side in the order of their indexes: away from zero.
+/// Iterates over the buckets of one side in index order, which is away from zero.
 pub(super) fn side_buckets(histogram: &Histogram, side: Side) -> impl Iterator<Item = HistogramBucket> + '_ {
-    // Most buckets begin where the one before them ends.
+    // Most buckets start where the previous one ends, so its bound is reused.
     let mut last = (i32::MIN, 0.0);
     side_of(histogram, side).iter().map(move |(index, count)| {
         if histogram.uses_custom_buckets() {
@@ -110,11 +110,11 @@ fn custom_bounds(bounds: &[f64], index: i32) -> (f64, f64) {
     (bound(index.saturating_sub(1)), bound(index))
 }
 
-/// The bound far from zero of the exponential bucket at `index`: `2^(index * 2^-schema)`.
+/// The outer bound of the exponential bucket at `index`: `2^(index * 2^-schema)`.
 pub(super) fn exponential_bound(index: i32, schema: i32) -> f64 {
-    // Powers of two: the exponent is exact.
+    // Dividing by a power of two is exact.
     let exponent = f64::from(index) / f64::from(schema.clamp(-16, 16)).exp2();
-    // The bucket of the largest floats ends with them: 2^1024 is none.
+    // 2^1024 is not representable, so the last bucket ends at the largest float.
     if exponent == 1024.0 { f64::MAX } else { exponent.exp2() }
 }
 

@@ -1,13 +1,14 @@
-//! Arithmetic of native histograms. Pure: it knows no series, steps or queries.
+//! Arithmetic on native histograms, independent of series, steps and queries.
 //!
-//! * `buckets`: where buckets begin and end.
-//! * `sum`: adding, subtracting and scaling, with schemas, zero buckets and custom bounds reconciled.
-//! * `reset`: whether a counter was reset between two histograms.
-//! * `quantile`: quantiles, fractions and variance.
-//! * `trim`: cutting at a bound.
-//! * `text`: a histogram as Prometheus writes it.
+//! - `buckets`: bucket boundaries.
+//! - `sum`: addition, subtraction and scaling, with reconciliation of schemas, zero buckets and custom
+//!   bounds.
+//! - `reset`: counter reset detection.
+//! - `quantile`: quantiles, fractions and variance.
+//! - `trim`: trimming at a bound.
+//! - `text`: Prometheus's string format.
 //!
-//! Source of the rules: Prometheus's `model/histogram/float_histogram.go` and `promql/quantile.go`.
+//! The semantics follow Prometheus's `model/histogram/float_histogram.go` and `promql/quantile.go`.
 
 mod buckets;
 mod quantile;

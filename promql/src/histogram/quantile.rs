@@ -1,8 +1,8 @@
 //! Quantiles, fractions and variance of native histograms.
 //!
-//! Within an exponential bucket observations are taken to be spread evenly on a logarithmic scale; within the
-//! zero bucket and custom buckets on a linear one. Source: `HistogramQuantile` and `HistogramFraction` of
-//! `quantile.go`, `histogramVariance` of `functions.go`.
+//! Observations are assumed to be evenly distributed on a logarithmic scale within an exponential bucket, and
+//! on a linear scale within the zero bucket and custom buckets. Source: `HistogramQuantile` and
+//! `HistogramFraction` in `quantile.go`, and `histogramVariance` in `functions.go`.
 
 use saturn_model::Histogram;
 
@@ -16,7 +16,7 @@ pub(crate) enum NanObservations {
     ResultIsNan,
     /// The result is too high.
     ResultIsSkewed,
-    /// They are in none of the fractions.
+    /// The NaN observations are excluded from all fractions.
     Excluded,
 }
 
@@ -31,7 +31,8 @@ pub(crate) fn histogram_quantile(phi: f64, histogram: &Histogram) -> (f64, Optio
     if histogram.count == 0.0 || phi.is_nan() {
         return (f64::NAN, None);
     }
-    // NaN observations are above all others: then, counting from below is the only way.
+    // NaN observations rank above all others, so if there are any, the search must start from the lowest
+    // bucket.
     let forward = histogram.sum.is_nan() || phi < 0.5;
     let mut buckets = histogram_buckets(histogram);
     if !forward {
@@ -66,7 +67,7 @@ pub(crate) fn histogram_quantile(phi: f64, histogram: &Histogram) -> (f64, Optio
     } else if bucket.lower < 0.0 && bucket.upper > 0.0 {
         bucket = half_of_zero_bucket(bucket, histogram);
     }
-    // Rounding must not make more observations than there are.
+    // Rounding errors must not push the count above the total.
     count = count.min(histogram.count);
     if count < rank {
         return match histogram.sum.is_nan() {
@@ -77,7 +78,7 @@ pub(crate) fn histogram_quantile(phi: f64, histogram: &Histogram) -> (f64, Optio
     let within = if forward { rank - (count - bucket.count) } else { count - rank };
     let mut nan_observations = None;
     if histogram.sum.is_nan() {
-        // The sum of -Inf and +Inf is NaN too, but those are in buckets.
+        // The sum is also NaN if both -Inf and +Inf were observed, but those observations are in buckets.
         let in_buckets = rest.fold(count, |count, bucket| count + bucket.count);
         if in_buckets < histogram.count {
             nan_observations = Some(NanObservations::ResultIsSkewed);
@@ -87,7 +88,7 @@ pub(crate) fn histogram_quantile(phi: f64, histogram: &Histogram) -> (f64, Optio
     (value, nan_observations)
 }
 
-/// The value at a fraction of a bucket.
+/// Interpolates the value at `fraction` of a bucket.
 fn interpolate(bucket: HistogramBucket, fraction: f64, linear: bool) -> f64 {
     let HistogramBucket { lower, upper, .. } = bucket;
     if linear || (lower <= 0.0 && upper >= 0.0) {
@@ -100,7 +101,7 @@ fn interpolate(bucket: HistogramBucket, fraction: f64, linear: bool) -> f64 {
     -(log_upper + (log_lower - log_upper) * (1.0 - fraction)).exp2()
 }
 
-/// The zero bucket without the half that the histogram has nothing on.
+/// Clips the zero bucket at zero if the histogram has buckets on only one side.
 fn half_of_zero_bucket(mut bucket: HistogramBucket, histogram: &Histogram) -> HistogramBucket {
     match (histogram.negative.is_empty(), histogram.positive.is_empty()) {
         (true, false) => bucket.lower = 0.0,
@@ -132,7 +133,7 @@ pub(crate) fn histogram_fraction(
     ((rank(upper) - rank(lower)) / histogram.count, nan_observations)
 }
 
-/// How many observations are below `bound`; nothing if all buckets are.
+/// The number of observations below `bound`. Returns `None` if all buckets are below it.
 fn rank_of(bound: f64, buckets: &[HistogramBucket], histogram: &Histogram) -> Option<f64> {
     let mut rank = 0.0;
     for bucket in buckets {
@@ -152,7 +153,7 @@ fn rank_of(bound: f64, buckets: &[HistogramBucket], histogram: &Histogram) -> Op
                 };
                 rank + count * fraction
             } else if lower == f64::NEG_INFINITY {
-                // Nothing is known of where in the bucket its observations are.
+                // A bucket that starts at -Inf cannot be interpolated.
                 count
             } else {
                 rank + count * (bound - lower) / (upper - lower)

@@ -1,4 +1,4 @@
-//! Whether a counter was reset between two histograms, and whether they are the same.
+//! Counter reset detection and equality for native histograms.
 //!
 //! Source: `DetectReset`, `detectResetWithMismatchedCustomBounds` and `Equals` in `float_histogram.go`.
 
@@ -7,13 +7,14 @@ use saturn_model::{Buckets, CounterResetHint, Histogram};
 use crate::histogram::buckets::{Side, exponential_bound, side_of};
 use crate::histogram::sum::{common_bounds, reduced, same_bounds, widened_zero_bucket};
 
-/// Whether there was a counter reset between `before` and `current`. A hint decides; without one, any count
-/// that is smaller (the sum of observations is not a count), a finer schema or a smaller zero bucket.
+/// Whether there was a counter reset between `before` and `current`. An explicit hint decides. Otherwise, a
+/// reset is any decreased count (the sum of observations is not a count), a finer schema or a narrower zero
+/// bucket.
 pub(crate) fn detect_reset(current: &Histogram, before: &Histogram) -> bool {
     match current.hint {
         CounterResetHint::Reset => return true,
         CounterResetHint::NotReset => return false,
-        // Gauges should not be asked, but then they are treated like counters.
+        // This should not be called for gauges. If it is, they are treated like counters.
         CounterResetHint::Unknown | CounterResetHint::Gauge => {}
     }
     if current.count < before.count {
@@ -29,7 +30,7 @@ pub(crate) fn detect_reset(current: &Histogram, before: &Histogram) -> bool {
         return true;
     }
     let (zero_count, threshold) = widened_zero_bucket(before, current.zero_threshold);
-    // Only a reset can put the new threshold into a bucket that had observations.
+    // Only after a reset can the new threshold lie inside a bucket that had observations.
     if threshold != current.zero_threshold || current.zero_count < zero_count {
         return true;
     }
@@ -42,7 +43,7 @@ pub(crate) fn detect_reset(current: &Histogram, before: &Histogram) -> bool {
     })
 }
 
-/// Whether any bucket has fewer observations than before; one that is gone has none.
+/// Whether any bucket has fewer observations than before. A missing bucket has none.
 fn has_decreased(now: &[(i32, f64)], mut before: impl Iterator<Item = (i32, f64)>) -> bool {
     let mut at = 0;
     before.any(|(index, count)| {
@@ -56,7 +57,7 @@ fn has_decreased(now: &[(i32, f64)], mut before: impl Iterator<Item = (i32, f64)
     })
 }
 
-/// Compares histograms with custom buckets, on the bounds that both have.
+/// Detects a reset between histograms with custom buckets, using the bounds that they have in common.
 fn custom_reset(current: &Histogram, before: &Histogram) -> bool {
     if same_bounds(&current.custom_values, &before.custom_values) {
         let now: Vec<_> = current.positive.iter().collect();
@@ -68,7 +69,7 @@ fn custom_reset(current: &Histogram, before: &Histogram) -> bool {
     now.iter().zip(&then).any(|(now, then)| now < then)
 }
 
-/// Counts of the buckets that `common` bounds make.
+/// Merges bucket counts into the buckets defined by the `common` bounds.
 fn rolled_up(buckets: &Buckets, bounds: &[f64], common: &[f64]) -> Vec<f64> {
     let mut counts = vec![0.0; common.len() + 1];
     for (index, count) in buckets.iter() {
@@ -79,7 +80,7 @@ fn rolled_up(buckets: &Buckets, bounds: &[f64], common: &[f64]) -> Vec<f64> {
     counts
 }
 
-/// Whether two histograms are the same, bit for bit; the hint is no part of the data.
+/// Whether two histograms are bit-identical, ignoring the counter reset hint.
 pub(crate) fn same_data(a: &Histogram, b: &Histogram) -> bool {
     let bits = |h: &Histogram| [h.count, h.sum, h.zero_count].map(f64::to_bits);
     let same_side = |a: &Buckets, b: &Buckets| {

@@ -1,7 +1,8 @@
-//! Sums of histograms: schemas, zero buckets and custom bounds are reconciled as the sum grows.
+//! Addition, subtraction and scaling of native histograms. Schemas, zero buckets and custom bounds are
+//! reconciled as a sum grows.
 //!
-//! All counts are kept as compensated sums, so that the order of addition hardly matters. Adding two
-//! histograms is the special case of a sum of two.
+//! All counts use compensated summation, so the order of additions has almost no effect. Adding two
+//! histograms is a sum with two terms.
 //!
 //! Source: `Add`, `Sub`, `KahanAdd`, `Mul`, `Div` and their helpers in `float_histogram.go`.
 
@@ -12,23 +13,23 @@ use saturn_model::{Buckets, CounterResetHint, Histogram};
 use crate::histogram::buckets::{Side, exponential_bound, side_buckets, side_of};
 use crate::kahan::KahanSum;
 
-/// Exponential and custom buckets have nothing in common.
+/// The error for combining a histogram with exponential buckets and one with custom buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IncompatibleSchemas;
 
-/// What is remarkable about an addition.
+/// The conditions in an addition that may need an annotation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Added {
-    /// One histogram says that there was a counter reset, the other that there was none.
+    /// The counter reset hints of the two histograms conflict.
     pub(crate) reset_collision: bool,
-    /// Custom bounds differed: only those that both have are left.
+    /// The custom bounds differed, so only the common ones remain.
     pub(crate) bounds_reconciled: bool,
 }
 
-/// Buckets of one side: index and count, ascending.
+/// The buckets of one side, as index and count in ascending index order.
 type Counts = Vec<(i32, KahanSum)>;
 
-/// A growing sum of histograms.
+/// A running sum of histograms.
 #[derive(Clone, Debug)]
 pub(crate) struct HistogramSum {
     pub(crate) hint: CounterResetHint,
@@ -100,7 +101,7 @@ impl HistogramSum {
         }
         for side in [Side::Positive, Side::Negative] {
             let (schema, threshold) = (self.schema, self.zero_threshold);
-            // What lies within the zero bucket has been counted there.
+            // Buckets within the zero bucket have already been counted there.
             let counts = reduced(side_of(other, side), other.schema, schema)
                 .into_iter()
                 .skip_while(|(index, _)| !custom && exponential_bound(*index, schema) <= threshold);
@@ -110,7 +111,7 @@ impl HistogramSum {
         Ok(added)
     }
 
-    /// Multiplies all counts and the sum. A negative factor makes a gauge.
+    /// Multiplies all counts and the sum. A negative factor makes the result a gauge.
     pub(crate) fn scale(&mut self, factor: f64) {
         self.for_each_count(|count| {
             count.sum *= factor;
@@ -121,7 +122,7 @@ impl HistogramSum {
         }
     }
 
-    /// Divides all counts and the sum; unlike multiplying with the inverse, this rounds once.
+    /// Divides all counts and the sum. Unlike multiplying by the inverse, this rounds only once.
     pub(crate) fn divide(&mut self, divisor: f64) {
         self.for_each_count(|count| {
             count.sum /= divisor;
@@ -136,7 +137,7 @@ impl HistogramSum {
             || self.positive.iter().chain(&self.negative).any(|(_, count)| infinite(count))
     }
 
-    /// The sum as a histogram. It may have buckets without observations.
+    /// Returns the sum as a histogram, which may contain empty buckets.
     pub(crate) fn finish(self) -> Histogram {
         let buckets = |counts: &Counts| {
             Buckets::from_indexed(counts.iter().map(|(index, count)| (*index, count.corrected())))
@@ -177,7 +178,8 @@ impl HistogramSum {
         self.schema = schema;
     }
 
-    /// Widens the zero bucket until both histograms could have it. Returns the other's count in it.
+    /// Widens the zero bucket to a threshold that suits both histograms. Returns the zero count of `other` at
+    /// that threshold.
     fn reconcile_zero_buckets(&mut self, other: &Histogram) -> f64 {
         let (mut other_count, mut other_threshold) = (other.zero_count, other.zero_threshold);
         while other_threshold != self.zero_threshold {
@@ -210,8 +212,8 @@ impl HistogramSum {
     }
 }
 
-/// The count that the zero bucket would have with a larger threshold, and that threshold: moved to the end of
-/// a bucket with observations if it would cut one.
+/// Returns the zero count for a larger threshold, and the effective threshold. A threshold inside a non-empty
+/// bucket is moved to that bucket's outer bound.
 pub(super) fn widened_zero_bucket(histogram: &Histogram, threshold: f64) -> (f64, f64) {
     let mut threshold = threshold;
     if threshold == histogram.zero_threshold {
@@ -222,7 +224,7 @@ pub(super) fn widened_zero_bucket(histogram: &Histogram, threshold: f64) -> (f64
         let mut cut = None;
         'sides: for side in [Side::Positive, Side::Negative] {
             for bucket in side_buckets(histogram, side) {
-                // Both sides look alike in magnitudes.
+                // Compare magnitudes, so that both sides are handled alike.
                 let (near, far) = match side {
                     Side::Positive => (bucket.lower, bucket.upper),
                     Side::Negative => (-bucket.upper, -bucket.lower),
@@ -241,14 +243,14 @@ pub(super) fn widened_zero_bucket(histogram: &Histogram, threshold: f64) -> (f64
             }
         }
         match cut {
-            // What the sides hold below the moved threshold has to be counted again.
+            // The threshold has moved, so both sides must be counted again.
             Some(far) => threshold = far,
             None => return (count, threshold),
         }
     }
 }
 
-/// What is known of a sum's counter resets, and whether the parts contradict each other.
+/// Returns the counter reset hint of a sum, and whether the hints of its terms conflict.
 fn merged_hint(a: CounterResetHint, b: CounterResetHint) -> (CounterResetHint, bool) {
     use CounterResetHint::{Gauge, Unknown};
     match (a, b) {
@@ -259,12 +261,12 @@ fn merged_hint(a: CounterResetHint, b: CounterResetHint) -> (CounterResetHint, b
     }
 }
 
-/// The index at a lower resolution of the bucket that has `index` at a higher one.
+/// Converts a bucket index from schema `from` to the coarser schema `to`.
 pub(super) fn coarser_index(index: i32, from: i32, to: i32) -> i32 {
     (index.wrapping_sub(1) >> from.saturating_sub(to).clamp(0, 31)).wrapping_add(1)
 }
 
-/// Buckets at a lower resolution.
+/// Converts buckets from schema `from` to the coarser schema `to`.
 pub(super) fn reduced(buckets: &Buckets, from: i32, to: i32) -> Vec<(i32, f64)> {
     if from <= to {
         return buckets.iter().collect();
@@ -310,12 +312,12 @@ pub(super) fn common_bounds(a: &[f64], b: &[f64]) -> Arc<[f64]> {
     a.iter().filter(is_in_b).copied().collect()
 }
 
-/// Counts of buckets with `bounds` in buckets with a part of these bounds. Empty buckets are left out.
+/// Merges buckets with `bounds` into buckets with the subset `common`. Empty buckets are dropped.
 fn rebucket(counts: &Counts, bounds: &[f64], common: &[f64]) -> Counts {
     let mut target: Counts = Vec::new();
     for (index, count) in counts {
         let bound = usize::try_from(*index).ok().and_then(|index| bounds.get(index));
-        // Above the last common bound there is only the bucket that ends at +Inf.
+        // Everything above the last common bound goes into the +Inf bucket.
         let place = bound.map_or(common.len(), |bound| common.partition_point(|common| common < bound));
         let place = i32::try_from(place).unwrap_or(i32::MAX);
         match target.last_mut() {
@@ -330,7 +332,7 @@ fn rebucket(counts: &Counts, bounds: &[f64], common: &[f64]) -> Counts {
     target
 }
 
-/// A histogram with all counts and the sum multiplied. A negative factor makes a gauge.
+/// Multiplies all counts and the sum of a histogram. A negative factor makes the result a gauge.
 pub(crate) fn multiplied(mut product: Histogram, factor: f64) -> Histogram {
     for_each_count(&mut product, |count| *count *= factor);
     if factor < 0.0 {
@@ -339,7 +341,7 @@ pub(crate) fn multiplied(mut product: Histogram, factor: f64) -> Histogram {
     product
 }
 
-/// A histogram with all counts and the sum divided. Division by zero leaves no buckets.
+/// Divides all counts and the sum of a histogram. Division by zero removes all buckets.
 pub(crate) fn divided(mut quotient: Histogram, divisor: f64) -> Histogram {
     for_each_count(&mut quotient, |count| *count /= divisor);
     if divisor == 0.0 {
@@ -358,7 +360,7 @@ fn for_each_count(histogram: &mut Histogram, mut change: impl FnMut(&mut f64)) {
     histogram.negative.counts_mut().iter_mut().for_each(&mut change);
 }
 
-/// A histogram at a lower resolution.
+/// Converts a histogram to a coarser schema.
 pub(crate) fn with_schema(histogram: &Histogram, schema: i32) -> Histogram {
     if histogram.schema == schema {
         return histogram.clone();
@@ -373,13 +375,13 @@ pub(crate) fn with_schema(histogram: &Histogram, schema: i32) -> Histogram {
     }
 }
 
-/// The sum of two histograms; nothing if one has exponential and the other custom buckets.
+/// Adds two histograms. Returns `None` if one has exponential and the other custom buckets.
 pub fn histogram_sum(a: &Histogram, b: &Histogram) -> Option<Histogram> {
     let mut sum = HistogramSum::from(a);
     sum.add(b).ok().map(|_| sum.finish())
 }
 
-/// The difference of two histograms, likewise. Its hint is made as that of a sum.
+/// Subtracts `b` from `a`, with the same failure case and hint handling as [`histogram_sum`].
 pub fn histogram_difference(a: &Histogram, b: &Histogram) -> Option<Histogram> {
     let mut sum = HistogramSum::from(a);
     sum.subtract(b).ok().map(|_| sum.finish())

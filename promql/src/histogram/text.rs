@@ -1,4 +1,4 @@
-//! A histogram as Prometheus's `FloatHistogram.String` writes it: `{count:2, sum:3, (1,2]:2}`.
+//! Formats a histogram like Prometheus's `FloatHistogram.String`: `{count:2, sum:3, (1,2]:2}`.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use saturn_model::Histogram;
 use crate::go_text::format_general;
 use crate::histogram::histogram_buckets;
 
-/// Writes a histogram with its buckets that have observations, from the lowest to the highest.
+/// Formats a histogram with its non-empty buckets, from lowest to highest.
 pub(crate) fn describe(histogram: &Histogram) -> String {
     let mut text =
         format!("{{count:{}, sum:{}", format_general(histogram.count), format_general(histogram.sum));

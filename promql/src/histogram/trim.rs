@@ -1,15 +1,15 @@
-//! `</` and `>/`: the part of a histogram below or above a bound.
+//! The trim operators `</` and `>/`, which keep the part of a histogram below or above a bound.
 //!
-//! Buckets on the kept side stay, the one that the bound cuts is divided by interpolation, the others go. If
-//! anything went, count and sum are estimated anew from what is left. Source: `TrimBuckets` of
-//! `float_histogram.go`.
+//! Buckets on the kept side are unchanged, the bucket that contains the bound is split by interpolation, and
+//! the others are removed. If anything was removed, the count and sum are re-estimated from the remaining
+//! buckets. Source: `TrimBuckets` in `float_histogram.go`.
 
 use saturn_model::Histogram;
 
 use crate::histogram::HistogramBucket;
 use crate::histogram::buckets::{Side, side_buckets, zero_bucket};
 
-/// Which part is kept.
+/// The side of the bound to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kept {
     /// Below the bound: `</`.
@@ -18,7 +18,7 @@ pub(crate) enum Kept {
     Above,
 }
 
-/// The observations on one side of `bound`.
+/// Returns a histogram with only the observations on one side of `bound`.
 pub(crate) fn trimmed(histogram: &Histogram, bound: f64, kept: Kept) -> Histogram {
     let mut result = histogram.clone();
     let (mut count, mut sum, mut changed) = (0.0, 0.0, false);
@@ -55,7 +55,7 @@ pub(crate) fn trimmed(histogram: &Histogram, bound: f64, kept: Kept) -> Histogra
     result
 }
 
-/// How observations are spread over a bucket.
+/// The assumed distribution of observations within a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scale {
     Linear,
@@ -68,7 +68,7 @@ struct Shape {
     scale: Scale,
 }
 
-/// How many observations of a bucket are kept, and the value that they are taken to have.
+/// Returns the number of a bucket's observations that are kept, and their assumed value.
 fn kept_part(bucket: HistogramBucket, bound: f64, kept: Kept, shape: Shape) -> (f64, f64) {
     let HistogramBucket { lower, upper, count, .. } = bucket;
     let (all, some) = match kept {
@@ -102,7 +102,7 @@ fn fraction_below(lower: f64, upper: f64, bound: f64, shape: Shape) -> f64 {
     }
 }
 
-/// The value that the observations between two bounds are taken to have.
+/// The assumed value of the observations between two bounds.
 fn middle(lower: f64, upper: f64, shape: Shape) -> f64 {
     match (lower.is_infinite(), upper.is_infinite()) {
         (true, true) => 0.0,
@@ -117,8 +117,8 @@ fn middle(lower: f64, upper: f64, shape: Shape) -> f64 {
     }
 }
 
-/// A bucket that reaches to infinity and is cut. Nothing is known of where its observations are, but a first
-/// bucket with a positive upper bound is taken to begin at zero, as in classic histograms.
+/// Trims a bucket with an infinite bound. Its distribution is unknown, but a first bucket with a positive
+/// upper bound is assumed to start at zero, as in classic histograms.
 fn kept_part_of_infinite_bucket(bucket: HistogramBucket, bound: f64, kept: Kept) -> (f64, f64) {
     let HistogramBucket { lower, upper, count, .. } = bucket;
     if lower == f64::NEG_INFINITY {

@@ -1,4 +1,4 @@
-//! Compares answers with what a script expects.
+//! Compares query results with the expectations of a test script.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::series::{Item, Literal};
 /// The tolerance of Prometheus's own runner.
 const TOLERANCE: f64 = 1e-6;
 
-/// Compares a value.
+/// Compares a result value with the expected one.
 pub(crate) fn check_value(value: &Value, eval: &Eval) -> Result<(), String> {
     let expected = &eval.expected;
     match value {
@@ -36,7 +36,7 @@ pub(crate) fn check_value(value: &Value, eval: &Eval) -> Result<(), String> {
     }
 }
 
-/// Compares the column of a range answer at one time.
+/// Compares one step of a range query's result with the expected instant result.
 pub(crate) fn check_column(value: &Value, time: i64, expected: &Expected) -> Result<(), String> {
     let Value::Matrix(series) = value else {
         return Err("a range query gave no matrix".into());
@@ -122,7 +122,7 @@ fn check_matrix(
     }
 }
 
-/// All samples of a series by time.
+/// Returns all samples of a series by timestamp.
 pub fn points(series: &SeriesColumns) -> BTreeMap<i64, SampleValue> {
     let floats = series.timestamps.iter().zip(&series.values);
     let histograms = series.histograms.timestamps.iter().zip(&series.histograms.values);
@@ -140,12 +140,12 @@ fn is_expected(got: &SampleValue, wanted: &Item) -> bool {
     }
 }
 
-/// Compares histograms, and hints only if one is wanted.
+/// Compares histograms. The reset hint is compared only if the script specifies one.
 fn is_expected_histogram(got: &Histogram, wanted: &Literal) -> bool {
     same_histogram(got, &wanted.histogram) && (!wanted.hint_is_wanted || got.hint == wanted.histogram.hint)
 }
 
-/// Compares histograms without their empty buckets and hints.
+/// Compares histograms, ignoring empty buckets and reset hints.
 pub fn same_histogram(got: &Histogram, wanted: &Histogram) -> bool {
     let (mut got, mut other) = (got.clone(), wanted.clone());
     got.compact();

@@ -1,9 +1,9 @@
-//! Runs Prometheus's test scripts (`promqltest`): data, queries, and the expected answers.
+//! Runs scripts in Prometheus's `promqltest` format, which consist of data, queries and expected results.
 //!
-//! [`run_script`] runs one. Every instant evaluation runs again pinned with `@` at other times and as a range
-//! query, as in Prometheus's own runner, with that runner's settings: start timestamps are used, at most 10,000
-//! samples are held. [`Store`] is the storage that scripts load their series into; [`parse_metric`] and
-//! [`parse_series_values`] read the notation of a series, which rule tests use as well.
+//! [`run_script`] runs one script. As in Prometheus's runner, every instant evaluation is repeated at other
+//! times with `@` pinning, and as a range query. The settings are the same too: start timestamps are used,
+//! and at most 10,000 samples are held. Scripts load their series into a [`TestStore`]. [`parse_metric`] and
+//! [`parse_series_values`] parse the series notation, which rule tests also use.
 //!
 //! Source: `promql/promqltest/test.go`.
 

@@ -1,4 +1,5 @@
-//! Runs scripts: each evaluation, the same pinned with `@` and evaluated at other times, and as a range query.
+//! Runs test scripts. Each instant evaluation is also run with `@` pinning at other times, and as a range
+//! query.
 
 use saturn_model::TimestampMs;
 
@@ -11,10 +12,10 @@ use crate::{
     selector_requests,
 };
 
-/// Most samples that an evaluation may hold, as in Prometheus's own runner.
+/// Maximum number of samples that an evaluation may hold, as in Prometheus's runner.
 const SAMPLES_MAX: usize = 10_000;
 
-/// Functions whose value depends on the evaluation time whatever `@` says.
+/// Functions whose value depends on the evaluation time even with `@`.
 const UNPINNABLE: [&str; 15] = [
     "days_in_month",
     "day_of_month",
@@ -33,18 +34,18 @@ const UNPINNABLE: [&str; 15] = [
     "year",
 ];
 
-/// How the evaluations of a script came out.
+/// The results of running a script.
 #[derive(Debug, Default)]
 pub struct Score {
-    /// Evaluations with the expected outcome in all their forms.
+    /// The number of evaluations that passed in all their variants.
     pub passed: usize,
-    /// Queries run, the pinned and the range ones included.
+    /// The number of queries run, including the pinned and range variants.
     pub queries: usize,
-    /// What did not come out as expected.
+    /// The commands that failed.
     pub failures: Vec<Failure>,
 }
 
-/// Runs a script. One that cannot be read as a whole is not begun: its only failure says why.
+/// Runs a script. If the script cannot be parsed, nothing runs and the parse error is the only failure.
 pub fn run_script(text: &str, name_removal: NameRemoval) -> Score {
     let mut score = Score::default();
     let commands = match parse_script(text) {
@@ -130,7 +131,7 @@ impl Runner {
         evaluate(expr, &params, &source, &|| false)
     }
 
-    /// [`Runner::run`] with what can be aggregated at the source aggregated there.
+    /// Like [`Runner::run`], but with aggregation pushdown where possible.
     fn run_at_source(&self, expr: &Expr, steps: Steps) -> Result<QueryResult, EvalError> {
         let params = self.params(steps);
         let source = Aggregating { store: &self.store, requests: data_requests(expr, &params) };
@@ -159,7 +160,8 @@ fn check_result(result: Result<QueryResult, EvalError>, query: &str, eval: &Eval
     }
 }
 
-/// The expression with `@ time` on all its selectors, unless it depends on the evaluation time otherwise.
+/// Adds `@ time` to all selectors. Returns `None` if the expression depends on the evaluation time in another
+/// way.
 fn pin(expr: &Expr, time: i64) -> Option<Expr> {
     let mut pinned = expr.clone();
     pin_node(&mut pinned, At::Timestamp(time)).then_some(pinned)
@@ -186,7 +188,8 @@ fn pin_node(expr: &mut Expr, at: At) -> bool {
             if !timestamp_is_set(&subquery.time.at) {
                 subquery.time.at = Some(at);
             }
-            // What is inside of a pinned subquery stays, but it may still be unpinnable.
+            // The inside of a pinned subquery is left unchanged, but must still be checked for unpinnable
+            // functions.
             pin_node(&mut unchanged, at)
         }
         ExprKind::Call(call) => {

@@ -1,4 +1,4 @@
-//! Reads scripts of the promqltest language.
+//! Parses promqltest scripts.
 
 use crate::{parse, parse_duration};
 use saturn_model::Labels;
@@ -7,12 +7,12 @@ use super::series::{
     SeriesLine, number, parse_metric, parse_series_line, parse_text, repeat_count, split_metric,
 };
 
-/// A command of a script with another outcome than the expected one.
+/// A script command that failed or could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Line on which the command begins, from 1.
+    /// The one-based line on which the command starts.
     pub line: usize,
-    /// What is wrong.
+    /// The error message.
     pub text: String,
 }
 
@@ -36,18 +36,18 @@ pub(crate) enum CommandKind {
     Eval(Box<Eval>),
 }
 
-/// Samples to add.
+/// A `load` command.
 #[derive(Debug)]
 pub(crate) struct Load {
     pub(crate) interval_ms: i64,
     pub(crate) series: Vec<SeriesLine>,
-    /// Whether native histograms are made of classic ones.
+    /// Whether classic histograms are also converted to native histograms.
     pub(crate) with_native_histograms: bool,
-    /// Parallel to `series`: how far after a sample's own time its counter started, if that is known.
+    /// For each series, the offset of each sample's start timestamp from its timestamp, if known.
     pub(crate) starts: Vec<Vec<Option<i64>>>,
 }
 
-/// A query and what is expected of it.
+/// An `eval` command: a query and its expectations.
 #[derive(Debug, Default)]
 pub(crate) struct Eval {
     pub(crate) query: String,
@@ -58,10 +58,10 @@ pub(crate) struct Eval {
     pub(crate) expected: Expected,
 }
 
-/// Steps of a range of times: start, end, step.
+/// The start, end and step of a range.
 pub(crate) type Steps = (i64, i64, i64);
 
-/// What is expected of a query.
+/// The expectations for a query.
 #[derive(Debug, Default)]
 pub(crate) struct Expected {
     pub(crate) ordered: bool,
@@ -76,7 +76,7 @@ pub(crate) struct Expected {
     pub(crate) series: Vec<SeriesLine>,
 }
 
-/// How a message is compared.
+/// How an error or annotation message is matched.
 #[derive(Debug)]
 pub(crate) enum TextMatch {
     Anything,
@@ -94,7 +94,7 @@ impl TextMatch {
     }
 }
 
-/// Reads a whole script.
+/// Parses a whole script.
 pub(crate) fn parse_script(text: &str) -> Result<Vec<Command>, Failure> {
     let lines: Vec<&str> =
         text.lines().map(str::trim).map(|line| if line.starts_with('#') { "" } else { line }).collect();
@@ -243,7 +243,7 @@ fn parse_eval(command: &str, mut words: Words<'_>, body: &[&str]) -> Result<Eval
 }
 
 impl Expected {
-    /// Refuses expectations that contradict each other or the kind of the evaluation.
+    /// Rejects expectations that contradict each other or the kind of evaluation.
     fn check(&self, instant: bool) -> Result<(), String> {
         for (texts, none, kind) in
             [(&self.warnings, self.no_warning, "warn"), (&self.infos, self.no_info, "info")]

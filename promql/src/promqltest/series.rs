@@ -1,4 +1,4 @@
-//! Series descriptions of the promqltest language: `name{a="b"} 0+10x5 _ stale`.
+//! Parses the series notation of promqltest, such as `name{a="b"} 0+10x5 _ stale`.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use crate::go_text::to_float;
 use crate::{SampleValue, histogram_difference, histogram_sum, parse, parse_duration};
 use saturn_model::{Buckets, CounterResetHint, Histogram, Labels};
 
-/// The bits that mark a series as stale.
+/// The bit pattern of a stale marker.
 const STALE_NAN_BITS: u64 = 0x7ff0_0000_0000_0002;
 
-/// Most repetitions of one value.
+/// Maximum number of repetitions of one value.
 const REPEATS_MAX: usize = 1_000_000;
 
 /// One value of a series in a script.
@@ -20,11 +20,11 @@ pub(crate) enum Item {
     Histogram(Arc<Literal>),
 }
 
-/// A histogram as written.
+/// A histogram literal in a script.
 #[derive(Clone, Debug)]
 pub(crate) struct Literal {
     pub(crate) histogram: Histogram,
-    /// Whether a hint was written, which then has to be found in a result.
+    /// Whether the literal specifies a reset hint, which a result must then match.
     pub(crate) hint_is_wanted: bool,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct SeriesLine {
     pub(crate) values: Vec<Option<Item>>,
 }
 
-/// Reads the values of a series, one for each interval: `0+10x5 _ stale {{count:1}}`; `None` is a gap.
+/// Parses the values of a series, one per interval, such as `0+10x5 _ stale {{count:1}}`. `None` is a gap.
 pub fn parse_series_values(text: &str) -> Result<Vec<Option<SampleValue>>, String> {
     let sample = |item| match item {
         Item::Float(value) => SampleValue::Float(value),
@@ -44,7 +44,7 @@ pub fn parse_series_values(text: &str) -> Result<Vec<Option<SampleValue>>, Strin
     Ok(parse_values(text)?.into_iter().map(|item| item.map(sample)).collect())
 }
 
-/// Reads `name{a="b"} values`.
+/// Parses `name{a="b"} values`.
 pub(crate) fn parse_series_line(line: &str) -> Result<SeriesLine, String> {
     let (metric, values) = split_metric(line)?;
     Ok(SeriesLine { labels: parse_metric(metric)?, values: parse_values(values)? })
@@ -72,7 +72,7 @@ pub(crate) fn split_metric(line: &str) -> Result<(&str, &str), String> {
     Err(format!("unclosed label set: {line}"))
 }
 
-/// Reads the labels of a series: `name{a="b"}`.
+/// Parses the labels of a series, such as `name{a="b"}`.
 pub fn parse_metric(metric: &str) -> Result<Labels, String> {
     let (name, inside) = match metric.split_once('{') {
         Some((name, rest)) => (name, rest.trim_end().trim_end_matches('}')),
@@ -96,7 +96,7 @@ pub fn parse_metric(metric: &str) -> Result<Labels, String> {
     Ok(builder.build())
 }
 
-/// Takes an identifier or a string literal.
+/// Consumes an identifier or a string literal.
 fn take_word(text: &str) -> Result<(String, &str), String> {
     let quote = text.chars().next().filter(|c| matches!(c, '"' | '\'' | '`'));
     let Some(quote) = quote else {
@@ -121,7 +121,7 @@ fn take_word(text: &str) -> Result<(String, &str), String> {
     Err(format!("unclosed string: {text}"))
 }
 
-/// Reads a string literal with the query parser.
+/// Parses a string literal with the query parser.
 pub(crate) fn parse_text(literal: &str) -> Result<String, String> {
     match parse(literal).map_err(|e| e.to_string())?.kind {
         ExprKind::Text(bytes) => String::from_utf8(bytes).map_err(|e| e.to_string()),
@@ -141,7 +141,7 @@ fn parse_values(text: &str) -> Result<Vec<Option<Item>>, String> {
     Ok(values)
 }
 
-/// Items end at blanks, but histograms have blanks in them.
+/// Finds the end of the first item. Items end at whitespace, except inside a histogram.
 fn end_of_item(text: &str) -> usize {
     let mut depth = 0;
     let end = text.char_indices().find(|(_, c)| {
@@ -189,7 +189,7 @@ fn parse_item(item: &str, values: &mut Vec<Option<Item>>) -> Result<(), String> 
     Ok(())
 }
 
-/// Reads the number after an `x`.
+/// Parses the count after an `x`.
 pub(crate) fn repeat_count(text: &str) -> Result<usize, String> {
     let count = text.parse::<usize>().map_err(|e| e.to_string())?;
     if count > REPEATS_MAX {
@@ -294,7 +294,7 @@ fn split_sum(item: &str) -> (&str, &str) {
     }
 }
 
-/// A number or a duration in seconds, with signs.
+/// Parses a signed number, or a duration as seconds.
 pub(crate) fn number(text: &str) -> Option<f64> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),

@@ -1,7 +1,7 @@
-//! An in-memory source of samples for scripts and properties.
+//! An in-memory series source for test scripts and property tests.
 //!
-//! The histograms get the counter-reset hints that Prometheus's storage would give them: unknown for the first
-//! sample of a chunk, no reset for the others, and a reset begins a new chunk.
+//! Histograms get the counter reset hints that Prometheus's storage would give them: unknown for the first
+//! sample of a chunk, and no reset for the others. A reset starts a new chunk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use saturn_model::{
 use super::script::Load;
 use super::series::Item;
 
-/// One sample.
+/// A stored sample.
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
     pub(super) value: StoredValue,
-    /// 0 if unknown.
+    /// The start timestamp; 0 if unknown.
     start: i64,
 }
 
@@ -41,7 +41,8 @@ impl StoredValue {
         }
     }
 
-    /// Whether both are the same sample; hints depend on the neighbours.
+    /// Whether both are the same sample. Reset hints are ignored, because they depend on neighbouring
+    /// samples.
     fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Float(a), Self::Float(b)) => a.to_bits() == b.to_bits(),
@@ -53,7 +54,7 @@ impl StoredValue {
     }
 }
 
-/// Series by labels.
+/// An in-memory store of series, for tests.
 #[derive(Debug, Default)]
 pub struct Store {
     series: BTreeMap<Labels, Samples>,
@@ -88,7 +89,8 @@ impl Store {
         Ok(())
     }
 
-    /// Adds one sample. Another value of the series at the same time is refused, but a stale marker gives way.
+    /// Adds one sample. A different value at the same timestamp is rejected, unless one of the two is a stale
+    /// marker, which then yields.
     pub fn append(&mut self, labels: &Labels, time: i64, value: &SampleValue) -> Result<(), String> {
         let new = match value {
             SampleValue::Float(value) => StoredValue::Float(*value),
@@ -122,7 +124,7 @@ impl Store {
         set_hints(series);
     }
 
-    /// All series, as floats.
+    /// Iterates over all series with their float samples.
     pub fn floats(&self) -> impl Iterator<Item = (&Labels, BTreeMap<i64, f64>)> {
         self.series.iter().map(|(labels, samples)| {
             let floats = samples.iter().filter_map(|(time, sample)| match &sample.value {
@@ -157,7 +159,7 @@ fn set_hints(samples: &mut Samples) {
     }
 }
 
-/// Whether a histogram cannot be in the chunk of the one before it.
+/// Whether a histogram must start a new chunk after `before`.
 fn begins_chunk(before: &Histogram, current: &Histogram) -> bool {
     let gauge = |histogram: &Histogram| histogram.hint == CounterResetHint::Gauge;
     if gauge(before) || gauge(current) {
@@ -183,13 +185,13 @@ fn begins_chunk(before: &Histogram, current: &Histogram) -> bool {
 /// A classic histogram at one time.
 #[derive(Default)]
 struct Classic {
-    /// Cumulative counts by the order of their upper bounds.
+    /// The upper bound and cumulative count of each bucket.
     buckets: Vec<(f64, f64)>,
     count: Option<f64>,
     sum: f64,
 }
 
-/// The native histograms with custom buckets that the classic ones of a load are the same as.
+/// Converts the classic histograms of a `load` command to native histograms with custom buckets.
 fn native_histograms(lines: &BTreeMap<&Labels, Samples>) -> Result<BTreeMap<Labels, Samples>, String> {
     let mut classic: BTreeMap<Labels, BTreeMap<i64, Classic>> = BTreeMap::new();
     for (labels, samples) in lines {
@@ -265,11 +267,11 @@ impl Classic {
     }
 }
 
-/// A store that checks that evaluation reads only what was announced.
+/// A source that fails if the evaluation makes a request that was not planned in advance.
 pub struct Announced<'a> {
-    /// Where the series are.
+    /// The underlying store.
     pub store: &'a Store,
-    /// What was announced.
+    /// The planned requests.
     pub requests: Vec<SelectorRequest>,
 }
 
@@ -282,12 +284,12 @@ impl Source for Announced<'_> {
     }
 }
 
-/// A store that aggregates what can be aggregated at the source, each series apart, and checks that evaluation reads
-/// only what was announced.
+/// A source that performs aggregation pushdown with one partial aggregate per series, and fails on requests
+/// that were not planned in advance.
 pub struct Aggregating<'a> {
-    /// Where the series are.
+    /// The underlying store.
     pub store: &'a Store,
-    /// What was announced.
+    /// The planned requests.
     pub requests: Vec<DataRequest>,
 }
 
@@ -309,7 +311,7 @@ impl Source for Aggregating<'_> {
             if fold.add(series).is_err() {
                 return Ok(None);
             }
-            // As from another node.
+            // Round-trip through the wire format, as if the partial aggregate came from another node.
             let part = PartialGroups::from_bytes(&fold.finish().to_bytes(), aggregate);
             if all.merge(&part.expect("groups of this aggregation")).is_err() {
                 return Ok(None);
@@ -342,7 +344,7 @@ impl Source for Store {
                 }
                 (!columns.is_empty()).then_some(columns)
             });
-        // Backwards, to see that evaluation does not rely on the order.
+        // Return the series in reverse, to check that evaluation does not rely on their order.
         Ok(selected.rev().collect())
     }
 }

@@ -1,8 +1,8 @@
-//! The syntax tree.
+//! The PromQL syntax tree.
 //!
-//! Trees that come from the parser are bounded: nesting and the number of operators are limited
-//! ([`crate::ParseLimits`]), so walking one recursively is safe. Durations that are written as
-//! expressions (`[step() * 2]`) stay expressions until a query's step and range are known.
+//! The parser limits nesting and the number of operators ([`crate::ParseLimits`]), so its trees are safe to
+//! walk recursively. Duration expressions such as `[step() * 2]` stay unevaluated until the query's step and
+//! range are known.
 
 use saturn_model::Matcher;
 use serde::{Deserialize, Serialize};
@@ -11,21 +11,21 @@ use crate::Span;
 use crate::functions::Function;
 pub use crate::functions::ValueType;
 
-/// One node and where it stands in the text.
+/// An expression node with its source position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expr {
-    /// The bytes that the node was read from.
+    /// The node's byte range in the query.
     pub span: Span,
-    /// What it is.
+    /// The kind of expression.
     pub kind: ExprKind,
 }
 
 /// The kinds of nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExprKind {
-    /// `42`, `0x2a`, `Inf`, or a duration standing for its seconds: `5m`.
+    /// `42`, `0x2a`, `Inf`, or a duration such as `5m`, which stands for its seconds.
     Number(NumberLiteral),
-    /// `"text"`. Bytes, because escapes can make what is not UTF-8.
+    /// A string literal. It is stored as bytes, because escapes can produce invalid UTF-8.
     Text(Vec<u8>),
     /// `up{job="x"} offset 5m`
     VectorSelector(VectorSelector),
@@ -45,21 +45,21 @@ pub enum ExprKind {
     Paren(Box<Expr>),
 }
 
-/// A number, and how it was written.
+/// A number literal.
 #[derive(Clone, Copy, Debug)]
 pub struct NumberLiteral {
-    /// Its value; for a duration in seconds.
+    /// The value; in seconds for a duration.
     pub value: f64,
     /// Whether it was written as a duration.
     pub is_duration: bool,
 }
 
-/// A selection of series at a time, of one sample each.
+/// An instant vector selector.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VectorSelector {
-    /// The name written before the braces, or "".
+    /// The metric name before the braces; empty if there is none.
     pub name: String,
-    /// All conditions; the name is among them, last.
+    /// All matchers. If there is a metric name, its matcher comes last.
     pub matchers: Vec<Matcher>,
     /// `offset` and `@`.
     pub time: TimeModifiers,
@@ -67,23 +67,23 @@ pub struct VectorSelector {
     pub extension: Option<Extension>,
 }
 
-/// A selection of series over a range of time.
+/// A range vector selector.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MatrixSelector {
-    /// Which series; carries the modifiers too.
+    /// The underlying selector, including its modifiers.
     pub selector: VectorSelector,
-    /// How far back.
+    /// The length of the range.
     pub range: DurationSetting,
 }
 
-/// An instant expression evaluated over a range of time.
+/// A subquery: an instant expression evaluated over a time range.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Subquery {
-    /// What is evaluated.
+    /// The inner expression.
     pub expr: Box<Expr>,
-    /// How far back.
+    /// The length of the range.
     pub range: DurationSetting,
-    /// How often; the server's default if not written.
+    /// The resolution; `None` for the server's default.
     pub step: Option<DurationSetting>,
     /// `offset` and `@`.
     pub time: TimeModifiers,
@@ -98,7 +98,7 @@ pub struct TimeModifiers {
     pub at: Option<At>,
 }
 
-/// What follows `@`.
+/// The argument of the `@` modifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum At {
     /// Milliseconds since the epoch.
@@ -112,7 +112,7 @@ pub enum At {
 /// How a range selector treats the edges of its range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extension {
-    /// The sample before the range belongs to it.
+    /// The range includes the last sample before it.
     Anchored,
     /// The edges are interpolated.
     Smoothed,
@@ -123,16 +123,16 @@ pub enum Extension {
 pub enum DurationSetting {
     /// Written as a literal, in milliseconds.
     Fixed(i64),
-    /// Computed when the query's step and range are known.
+    /// An expression that is evaluated once the query's step and range are known.
     Computed(DurationExpr),
 }
 
 /// Arithmetic on durations, in seconds.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DurationExpr {
-    /// The bytes that it was read from.
+    /// The byte range in the query.
     pub span: Span,
-    /// What it is.
+    /// The kind of expression.
     pub kind: DurationExprKind,
 }
 
@@ -157,80 +157,80 @@ pub enum DurationExprKind {
     Paren(Box<DurationExpr>),
 }
 
-/// A call of a function.
+/// A function call.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call {
-    /// Which function.
+    /// The called function.
     pub function: &'static Function,
-    /// Its arguments, as many as were written.
+    /// The arguments as written, without defaults.
     pub args: Vec<Expr>,
 }
 
 /// An aggregation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Aggregate {
-    /// What is computed of each group.
+    /// The aggregation operator.
     pub op: AggregateOp,
-    /// What is aggregated.
+    /// The aggregated expression.
     pub expr: Expr,
     /// The `5` of `topk(5, x)`.
     pub param: Option<Expr>,
-    /// Which labels make the groups.
+    /// The `by` or `without` clause.
     pub grouping: Grouping,
 }
 
-/// Which labels make the groups of an aggregation.
+/// The grouping clause of an aggregation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Grouping {
-    /// Only these.
+    /// Group by these labels.
     By(Vec<String>),
-    /// All but these and the name.
+    /// Group by all labels except these and the metric name.
     Without(Vec<String>),
 }
 
 /// A binary operation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Binary {
-    /// The operation.
+    /// The operator.
     pub op: BinaryOp,
-    /// Left of the operator.
+    /// The left operand.
     pub left: Expr,
-    /// Right of the operator.
+    /// The right operand.
     pub right: Expr,
-    /// How series find their partners; has meaning only between two vectors.
+    /// The vector matching options. They apply only between two vectors.
     pub matching: VectorMatching,
-    /// Whether a comparison answers 0 or 1 rather than filtering.
+    /// Whether a comparison returns 0 or 1 instead of filtering.
     pub return_bool: bool,
 }
 
-/// How the series of two vectors find their partners.
+/// The options that control how the series of two vectors are matched.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VectorMatching {
-    /// How many of each side belong together.
+    /// The cardinality of the match.
     pub cardinality: Cardinality,
     /// Labels after `on` or `ignoring`.
     pub labels: Vec<String>,
     /// Whether `labels` are those after `on`.
     pub on: bool,
-    /// Labels taken over from the one side.
+    /// The labels to copy from the "one" side.
     pub include: Vec<String>,
-    /// Values for partners that are missing.
+    /// The fill values for missing series.
     pub fill: Fill,
 }
 
-/// Values for partners that are missing.
+/// The values that replace missing series in vector matching.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Fill {
-    /// Of the left side.
+    /// The fill value for the left side.
     pub left: Option<f64>,
-    /// Of the right side.
+    /// The fill value for the right side.
     pub right: Option<f64>,
 }
 
-/// How many series of each side belong together.
+/// The cardinality of vector matching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cardinality {
-    /// One of each.
+    /// One series on each side.
     OneToOne,
     /// `group_left`
     ManyToOne,
@@ -278,9 +278,9 @@ pub enum BinaryOp {
     GreaterEqual,
     /// `<=`
     LessEqual,
-    /// `</`: cuts a histogram above a bound.
+    /// `</`: removes the observations of a histogram above a bound.
     TrimUpper,
-    /// `>/`: cuts a histogram below a bound.
+    /// `>/`: removes the observations of a histogram below a bound.
     TrimLower,
     /// `and`
     And,
@@ -290,7 +290,7 @@ pub enum BinaryOp {
     Unless,
 }
 
-/// Aggregations.
+/// Aggregation operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AggregateOp {
     /// `sum`
@@ -324,8 +324,8 @@ pub enum AggregateOp {
 }
 
 impl Expr {
-    /// The type of the expression's value. Parsed expressions have passed the type check, so this needs
-    /// only to look at the surface.
+    /// The type of the expression's value. Parsed expressions have already been type-checked, so this does
+    /// not validate operands.
     pub fn value_type(&self) -> ValueType {
         match &self.kind {
             ExprKind::Number(_) => ValueType::Scalar,
@@ -335,7 +335,7 @@ impl Expr {
             ExprKind::Call(call) => call.function.returns,
             ExprKind::Unary(_, inner) | ExprKind::Paren(inner) => inner.value_type(),
             ExprKind::Binary(binary) => {
-                // A chain of operators leans to the left: follow it without recursion.
+                // Operator chains are left-associative and may be long, so follow them without recursion.
                 let mut left = binary;
                 loop {
                     if left.right.value_type() != ValueType::Scalar {
@@ -351,7 +351,7 @@ impl Expr {
         }
     }
 
-    /// The expression inside of any parentheses.
+    /// The expression without any enclosing parentheses.
     pub fn without_parens(&self) -> &Expr {
         let mut expr = self;
         while let ExprKind::Paren(inner) = &expr.kind {
@@ -360,7 +360,7 @@ impl Expr {
         expr
     }
 
-    /// The matchers of every selector in the expression, in the order of the text.
+    /// The matchers of every selector in the expression, in source order.
     pub fn selectors(&self) -> Vec<&[Matcher]> {
         let mut selectors = Vec::new();
         let mut open = vec![self];
@@ -374,7 +374,7 @@ impl Expr {
         selectors
     }
 
-    /// The operands of this node, in the order of the text.
+    /// The operands of this node, in source order.
     pub fn children(&self) -> Vec<&Expr> {
         match &self.kind {
             ExprKind::Number(_)
@@ -389,7 +389,7 @@ impl Expr {
         }
     }
 
-    /// [`Self::children`], to change them.
+    /// The mutable version of [`Self::children`].
     pub(super) fn children_mut(&mut self) -> Vec<&mut Expr> {
         match &mut self.kind {
             ExprKind::Number(_)
@@ -408,7 +408,7 @@ impl Expr {
 }
 
 impl PartialEq for NumberLiteral {
-    /// NaN equals NaN: two texts that say the same are the same expression.
+    /// NaN equals NaN here, so that identical queries compare as equal.
     fn eq(&self, other: &Self) -> bool {
         let same_value = self.value == other.value || (self.value.is_nan() && other.value.is_nan());
         same_value && self.is_duration == other.is_duration
@@ -428,7 +428,7 @@ impl Default for VectorMatching {
 }
 
 impl Extension {
-    /// As written.
+    /// The keyword used in queries.
     pub fn name(self) -> &'static str {
         match self {
             Extension::Anchored => "anchored",
@@ -438,7 +438,7 @@ impl Extension {
 }
 
 impl UnaryOp {
-    /// As written.
+    /// The symbol used in queries.
     pub fn symbol(self) -> &'static str {
         match self {
             UnaryOp::Plus => "+",
@@ -448,7 +448,7 @@ impl UnaryOp {
 }
 
 impl BinaryOp {
-    /// As written.
+    /// The symbol or keyword used in queries.
     pub fn symbol(self) -> &'static str {
         match self {
             BinaryOp::Add => "+",
@@ -472,7 +472,7 @@ impl BinaryOp {
         }
     }
 
-    /// Larger binds tighter.
+    /// The operator's precedence. A higher value binds more tightly.
     pub(crate) fn precedence(self) -> u8 {
         match self {
             BinaryOp::Or => 1,
@@ -491,7 +491,7 @@ impl BinaryOp {
         }
     }
 
-    /// `==`, `!=`, `<` and their like.
+    /// Whether this is a comparison operator, such as `==` or `<`.
     pub fn is_comparison(self) -> bool {
         matches!(
             self,
@@ -504,7 +504,7 @@ impl BinaryOp {
         )
     }
 
-    /// `+`, `-`, `*` and their like: operators whose result is a new metric.
+    /// Whether this is an arithmetic operator, such as `+` or `*`. These drop the metric name.
     pub fn is_arithmetic(self) -> bool {
         matches!(
             self,
@@ -518,14 +518,14 @@ impl BinaryOp {
         )
     }
 
-    /// `and`, `or`, `unless`.
+    /// Whether this is a set operator: `and`, `or` or `unless`.
     pub fn is_set(self) -> bool {
         matches!(self, BinaryOp::And | BinaryOp::Or | BinaryOp::Unless)
     }
 }
 
 impl AggregateOp {
-    /// All of them.
+    /// All aggregation operators.
     const ALL: [AggregateOp; 14] = [
         AggregateOp::Sum,
         AggregateOp::Avg,
@@ -543,7 +543,7 @@ impl AggregateOp {
         AggregateOp::LimitRatio,
     ];
 
-    /// As written.
+    /// The name used in queries.
     pub fn name(self) -> &'static str {
         match self {
             AggregateOp::Sum => "sum",
@@ -567,7 +567,7 @@ impl AggregateOp {
         Self::ALL.into_iter().find(|op| op.name() == name)
     }
 
-    /// The type of its parameter, if it takes one.
+    /// The type of the operator's parameter, if it takes one.
     pub fn param_type(self) -> Option<ValueType> {
         match self {
             AggregateOp::Topk

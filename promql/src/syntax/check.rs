@@ -1,7 +1,7 @@
-//! Checks types, numbers of arguments and modifiers, with Prometheus's messages.
+//! The type checker: validates types, argument counts and modifiers, with Prometheus's messages.
 //!
-//! Source: `checkAST` of Prometheus's `promql/parser/parse.go`. Like there, operands are checked before
-//! the node that they belong to.
+//! Source: `checkAST` in Prometheus's `promql/parser/parse.go`. As there, operands are checked before their
+//! parent node.
 
 use saturn_model::METRIC_NAME;
 
@@ -35,7 +35,7 @@ impl Checker<'_> {
         Err(ParseError { kind: ParseErrorKind::Check, span, at, message: message.into() })
     }
 
-    /// Checks `expr` and says its type.
+    /// Checks `expr` and returns its type.
     fn value_type(&self, expr: &Expr) -> Checked<ValueType> {
         match &expr.kind {
             ExprKind::Number(_) => Ok(ValueType::Scalar),
@@ -141,7 +141,7 @@ impl Checker<'_> {
         Ok(function.returns)
     }
 
-    /// The second argument of `info` selects labels, not series.
+    /// Checks the second argument of `info`, which selects labels instead of series.
     fn info_selector(&self, arg: &Expr, call: Span) -> Checked<()> {
         let got = self.value_type_unless_empty_selector(arg)?;
         if got != ValueType::Vector {
@@ -223,12 +223,12 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// The operator and its modifiers, without the blanks around them.
+    /// The span of the operator and its modifiers, without surrounding whitespace.
     fn operator_span(&self, binary: &Binary) -> Span {
         let (start, end) = (binary.left.span.end, binary.right.span.start);
         let between = &self.query[start..end];
         let blanks = between.len() - between.trim_start().len();
-        // Prometheus's range ends at the operator's last byte, exclusive: so does a message's position.
+        // Prometheus's range excludes the operator's last byte, so this span does too.
         Span::new(start + blanks, (start + between.trim_end().len()).saturating_sub(1))
     }
 }

@@ -1,4 +1,4 @@
-//! Durations in selectors: literals and arithmetic on them, `step()` and `range()`.
+//! Parses and evaluates durations in selectors: literals, arithmetic, `step()` and `range()`.
 
 use crate::duration::parse_duration;
 use crate::go_text::{to_float, to_integer};
@@ -8,17 +8,17 @@ use crate::syntax::parser::{Parsed, Parser};
 use crate::syntax::token::{Keyword, TokenKind};
 
 const EXPECTED: &str = "number, duration, step(), or range()";
-/// Longest duration in seconds: what 63 bits of nanoseconds hold.
+/// Maximum duration in seconds: the number of nanoseconds must fit in 63 bits.
 const SECONDS_MAX: f64 = 9_223_372_036.0;
-/// Binds tighter than any binary operator but `^`.
+/// The precedence of a sign, which binds more tightly than any binary operator except `^`.
 const SIGN_PRECEDENCE: u8 = 6;
 
-/// What a duration expression may refer to.
+/// The query parameters that a duration expression can refer to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DurationContext {
     /// The query's step in milliseconds; 0 for an instant query.
     pub(crate) step_ms: i64,
-    /// From the query's start to its end.
+    /// The time from the query's start to its end.
     pub(crate) range_ms: i64,
 }
 
@@ -58,14 +58,14 @@ impl DurationExpr {
 }
 
 impl Parser<'_> {
-    /// A duration literal in seconds.
+    /// Parses a duration literal as seconds.
     pub(super) fn duration_seconds(&self, span: Span) -> Parsed<f64> {
         let milliseconds =
             parse_duration(self.text(span)).map_err(|e| self.syntax_error(span, e.to_string()))?;
         Ok(to_float(milliseconds) / 1000.0)
     }
 
-    /// A range or step; must be positive, as far as that can be known yet.
+    /// Parses a range or step. A literal must be positive; an expression is checked when it is evaluated.
     pub(super) fn duration_in_brackets(&mut self, context: &str) -> Parsed<DurationSetting> {
         let expr = self.duration_expr(0, context)?;
         let span = expr.span;
@@ -76,7 +76,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What follows `offset`: a sign and a number, a call, or an expression in parentheses.
+    /// Parses the argument of `offset`: a signed number, a call, or an expression in parentheses.
     pub(super) fn offset_duration(&mut self) -> Parsed<DurationSetting> {
         let expr = self.duration_operand(SIGN_PRECEDENCE + 1, "offset")?;
         self.setting(expr)
@@ -89,7 +89,7 @@ impl Parser<'_> {
         if number.value.is_nan() || number.value.abs() > SECONDS_MAX {
             return Err(self.syntax_error(expr.span, "duration out of range"));
         }
-        // Rounded to nanoseconds, then cut to milliseconds, as Prometheus does.
+        // Round to nanoseconds, then truncate to milliseconds, as Prometheus does.
         let nanoseconds = to_integer((number.value * 1e9).round());
         Ok(DurationSetting::Fixed(nanoseconds / 1_000_000))
     }
@@ -132,7 +132,8 @@ impl Parser<'_> {
         }
     }
 
-    /// An operand with its sign. A sign reaches over operators that bind at least as tight as `reach`.
+    /// Parses an operand with an optional sign. The sign covers operators with a precedence of at least
+    /// `sign_precedence`.
     fn duration_operand(&mut self, reach: u8, context: &str) -> Parsed<DurationExpr> {
         let start = self.span().start;
         let negative = match self.peek() {

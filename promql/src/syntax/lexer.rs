@@ -1,14 +1,14 @@
-//! Splits a query into words, with the same rules, modes and messages as Prometheus's `lex.go`.
+//! The PromQL lexer, with the same rules, modes and messages as Prometheus's `lex.go`.
 //!
-//! The lexer never fails: where no word can start, it ends with a [`TokenKind::Error`] that reaches to the
-//! end of the text. The parser reports it only if it gets that far, as Prometheus does. Linear in
-//! the length of the text.
+//! The lexer never fails. On invalid input, it emits a final [`TokenKind::Error`] that extends to the end of
+//! the query. As in Prometheus, the parser reports that error only if it gets that far. Lexing takes linear
+//! time.
 
 use crate::Span;
 use crate::syntax::ast::BinaryOp;
 use crate::syntax::token::{Keyword, Token, TokenKind, reserved_word};
 
-/// All words of `text`; the last is `EndOfInput` or `Error`.
+/// Splits `text` into tokens. The last token is `EndOfInput` or `Error`.
 pub(crate) fn lex(text: &str) -> Vec<Token> {
     let mut lexer = Lexer {
         text,
@@ -41,19 +41,19 @@ pub(crate) fn lex(text: &str) -> Vec<Token> {
 struct Lexer<'a> {
     text: &'a str,
     at: usize,
-    /// Where the current word started.
+    /// The offset at which the current token starts.
     start: usize,
     tokens: Vec<Token>,
     paren_depth: usize,
     in_braces: bool,
     in_brackets: bool,
-    /// Whether the brackets have had their colon.
+    /// Whether a colon has appeared in the current brackets.
     got_colon: bool,
 }
 
 type Lexed = Result<TokenKind, String>;
 
-/// A character as Go's `%q` shows it.
+/// Formats a character like Go's `%q`.
 fn quoted(c: Option<char>) -> String {
     match c {
         Some(c @ ('\'' | '\\')) => format!("'\\{c}'"),
@@ -63,7 +63,7 @@ fn quoted(c: Option<char>) -> String {
     }
 }
 
-/// A character as Go's `%#U` shows it.
+/// Formats a character like Go's `%#U`.
 fn code_point(c: char) -> String {
     format!("U+{:04X} '{c}'", u32::from(c))
 }
@@ -156,7 +156,8 @@ impl Lexer<'_> {
         }
     }
 
-    /// Whether the brackets have just been opened or an operator stands last in them.
+    /// Whether a duration operand is expected, because the brackets have just opened or the last token is an
+    /// operator.
     fn expects_duration(&self) -> bool {
         let ends_operand = |kind: &TokenKind| {
             matches!(kind, TokenKind::Number | TokenKind::Duration | TokenKind::RightParen)
@@ -295,7 +296,7 @@ impl Lexer<'_> {
         Err(format!("bad number or duration syntax: {}", crate::go_text::quote(self.word().as_bytes())))
     }
 
-    /// `scanNumber` of `lex.go`: takes a number and says whether it ends well.
+    /// Consumes a number and returns whether it is well-formed, like `scanNumber` in `lex.go`.
     fn number(&mut self) -> bool {
         let hexadecimal = self.accept_any_of("0") && self.accept_any_of("xX");
         if hexadecimal {
@@ -338,8 +339,8 @@ impl Lexer<'_> {
         !self.peek().is_some_and(is_name_part)
     }
 
-    /// `acceptRemainingDuration` of `lex.go`: the digits before the first unit are taken already. Bad
-    /// units like `hs` are caught when the duration is read.
+    /// Consumes the rest of a duration after its first digits, like `acceptRemainingDuration` in `lex.go`.
+    /// Invalid units such as `hs` are caught when the duration is parsed.
     fn rest_of_duration(&mut self) -> bool {
         if !self.accept_any_of("smhdwy") {
             return false;
@@ -352,7 +353,7 @@ impl Lexer<'_> {
             }
             self.accept_any_of("s");
         }
-        // What breaks the duration is taken too: the message shows it.
+        // Consume the offending character too, so that the error message includes it.
         !self.accept(is_name_part)
     }
 

@@ -1,11 +1,11 @@
-//! Functions that stand for longer queries: `anomaly_score`, `expected` and `outlier_score`.
+//! Expands the macro functions `anomaly_score`, `expected` and `outlier_score` into plain PromQL.
 //!
-//! The parser puts the plain form in the place of each call, so the printer shows it, and evaluation knows nothing of
-//! macros. The form is written as text and parsed with the counters of the query around it: no macro makes a query
-//! larger than its limits.
+//! The parser replaces each call with its expansion, so the printer shows the expansion and the evaluator
+//! never sees a macro. The expansion is generated as a string and counts against the limits of the enclosing
+//! query, so a macro cannot be used to exceed them.
 //!
-//! Scores are relative deviations from an expected value, divided by the width of the normal band: above 1 a value is
-//! unusual. Medians keep old incidents out of both.
+//! A score is the relative deviation from an expected value, divided by the width of the normal band. A score
+//! above 1 is anomalous. Both terms use medians, so that past incidents do not affect them.
 
 use saturn_model::METRIC_NAME;
 
@@ -17,35 +17,35 @@ use crate::syntax::ast::{Call, Expr, ExprKind};
 use crate::syntax::check::check;
 use crate::syntax::parser::{Parsed, Parser};
 
-/// Standard deviations in a median deviation, for values with a normal distribution.
+/// The ratio of the standard deviation to the median absolute deviation in a normal distribution.
 const SIGMA: f64 = 1.4826;
-/// Standard deviations that are normal, unless the call says it.
+/// The default number of standard deviations that count as normal.
 const DEVIATIONS: &str = "4";
-/// Twenty minutes around the same time one, two and three weeks ago: a range and its offsets. Ranges are open on the
-/// left, so the fifth value at steps of 5 minutes needs 25 minutes.
+/// The subquery range of one season: twenty minutes around the same time one, two or three weeks ago, at the
+/// offsets in `SEASONS`. Ranges are left-open, so five values at 5-minute steps need 25 minutes.
 const SEASON: &str = "[25m:5m]";
 const SEASONS: [&str; 3] = ["6d23h50m", "13d23h50m", "20d23h50m"];
 
-/// What a value is compared with.
+/// The baseline that a value is compared with.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     /// The same time in earlier weeks.
     Weekly,
-    /// The same, at the level of the last hours.
+    /// The same time in earlier weeks, scaled to the level of the last hours.
     WeeklyAgile,
     /// The last day.
     Recent,
 }
 
 impl Parser<'_> {
-    /// The plain form of a call, which is the call itself unless it is one of a macro.
+    /// Expands a call if it is a macro, and otherwise returns it unchanged.
     pub(super) fn written_out(&mut self, expr: Expr) -> Parsed<Expr> {
         let ExprKind::Call(Call { function, args }) = &expr.kind else { return Ok(expr) };
         if !matches!(function.id, FunctionId::AnomalyScore | FunctionId::Expected | FunctionId::OutlierScore)
         {
             return Ok(expr);
         }
-        // Now, because the plain form no longer knows the places of the arguments.
+        // Check the call now, because the expansion loses the positions of the arguments.
         check(&expr, self.query)?;
         let text = self.plain_form(function.id, args)?;
         let mut plain = self.parse_within(&text).map_err(|e| {
@@ -83,7 +83,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The name of a label, as it can stand after `by`.
+    /// Validates a label name and quotes it for use after `by`.
     fn label(&self, arg: &Expr) -> Parsed<String> {
         let name = text(arg);
         if name.is_empty() || name == METRIC_NAME.as_bytes() || std::str::from_utf8(name).is_err() {
@@ -94,8 +94,8 @@ impl Parser<'_> {
     }
 }
 
-/// The deviation from the expected value, measured by the median deviation of the last day. A fifth of the expected
-/// value is always normal.
+/// The deviation from the expected value, relative to the median deviation of the last day. Deviations of up
+/// to a fifth of the expected value are always normal.
 fn anomaly_score(v: &str, mode: Mode, deviations: &str) -> String {
     let deviation = format!("abs({v} / {} - 1)", expected(v, mode));
     let usual = format!("quantile_over_time(0.5, {deviation}[1d:15m])");
@@ -112,12 +112,12 @@ fn expected(v: &str, mode: Mode) -> String {
             format!("{} * {level}", median_of_seasons(&format!("({v} / {level})")))
         }
     };
-    // Of one season alone nobody knows whether it was normal.
+    // Require two seasons, because a single one may itself have been anomalous.
     let has_two_seasons = format!("present_over_time({v}{SEASON} offset {})", SEASONS[1]);
     format!("({seasonal} and {has_two_seasons} or {recent})")
 }
 
-/// The median of the seasons' medians, which one bad week cannot move far.
+/// The median of the seasons' medians, which is robust against one anomalous week.
 fn median_of_seasons(v: &str) -> String {
     let season = |(number, offset)| {
         let median = format!("quantile_over_time(0.5, {v}{SEASON} offset {offset})");
@@ -127,15 +127,15 @@ fn median_of_seasons(v: &str) -> String {
     format!("quantile without (__season__) (0.5, {})", seasons.join(" or "))
 }
 
-/// The deviation from the median of the group, measured by the median deviation in the group. A quarter of the median
-/// is always normal.
+/// The deviation from the group's median, relative to the median deviation in the group. Deviations of up to
+/// a quarter of the median are always normal.
 fn outlier_score(v: &str, labels: &str) -> String {
     let deviation = format!("abs({v} / on ({labels}) group_left () quantile by ({labels}) (0.5, {v}) - 1)");
     let usual = format!("quantile by ({labels}) (0.5, {deviation})");
     format!("({deviation} / on ({labels}) group_left () clamp_min({DEVIATIONS} * {SIGMA} * {usual}, 0.25))")
 }
 
-/// An argument as text that can stand beside any operator.
+/// Formats an argument so that it is safe next to any operator.
 fn operand(arg: &Expr) -> String {
     match arg.kind {
         ExprKind::Binary(_) | ExprKind::Unary(..) => format!("({arg})"),
@@ -143,7 +143,7 @@ fn operand(arg: &Expr) -> String {
     }
 }
 
-/// The bytes of an argument that was checked to be a text.
+/// The bytes of an argument that has been checked to be a string literal.
 fn text(arg: &Expr) -> &[u8] {
     match &arg.without_parens().kind {
         ExprKind::Text(bytes) => bytes,
@@ -151,7 +151,7 @@ fn text(arg: &Expr) -> &[u8] {
     }
 }
 
-/// Gives all nodes the place of the call that they stand for, which is where remarks about them belong.
+/// Sets the span of all nodes to that of the macro call, so that annotations point at the call.
 fn place(expr: &mut Expr, span: Span) {
     expr.span = span;
     for child in expr.children_mut() {
@@ -244,7 +244,7 @@ mod tests {
         }
     }
 
-    /// Remarks about the arguments point into the query, not into the plain form.
+    /// Annotations about the arguments must point into the original query, not into the expansion.
     #[test]
     fn all_parts_stand_where_the_call_does() {
         let expr = parse("1 + expected(rate(x[5m]))").expect("valid");

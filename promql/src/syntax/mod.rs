@@ -1,7 +1,8 @@
-//! From a query's text to its checked syntax tree, and back.
+//! Parses a query into a type-checked syntax tree, and prints it back.
 //!
-//! `lexer` splits the text into words, `parser` (with `selector` and `durations`) builds the tree, `macros` writes
-//! out the functions that stand for longer queries, `check` refuses trees with wrong types, and `printer` writes them. Nothing here reads data.
+//! `lexer` splits the query into tokens, `parser` (with `selector` and `durations`) builds the tree, `macros`
+//! expands macro functions, `check` rejects trees with type errors, and `printer` formats them. This module
+//! reads no data.
 
 pub mod ast;
 mod check;

@@ -1,8 +1,8 @@
-//! The grammar: recursive descent, with operator precedence for binary expressions.
+//! The PromQL parser: recursive descent, with precedence climbing for binary expressions.
 //!
-//! Errors have the message and the place of Prometheus's generated parser, and only the first one is reported.
-//! Every level of nesting is counted before it is entered, and every operator before it is added, so no text can
-//! exhaust the stack.
+//! Errors have the same message and position as in Prometheus's generated parser, and only the first is
+//! reported. Each nesting level is counted before it is entered and each operator before it is added, so no
+//! query can overflow the stack.
 
 use std::ops::ControlFlow;
 
@@ -21,7 +21,7 @@ use crate::syntax::check::{check, check_selector};
 use crate::syntax::lexer::lex;
 use crate::syntax::token::{Keyword, Token, TokenKind};
 
-/// Binds tighter than any binary operator but `^`.
+/// The precedence of a sign, which binds more tightly than any binary operator except `^`.
 const SIGN_PRECEDENCE: u8 = 6;
 
 /// Parses and checks a query, with the default limits.
@@ -43,14 +43,15 @@ pub fn parse_with_limits(query: &str, limits: &ParseLimits) -> Result<Expr, Pars
     Ok(expr)
 }
 
-/// Parses a series selector, as in the API's `match[]`. At least one matcher must refuse the empty value.
+/// Parses a series selector, as in the API's `match[]`. At least one matcher must not match the empty string.
 pub fn parse_selector(text: &str) -> Result<Vec<Matcher>, ParseError> {
     let (selector, span) = lone_selector(text)?;
     check_selector(&selector, span, text)?;
     Ok(selector.matchers)
 }
 
-/// Parses a selector that narrows other selectors. All of its matchers may accept the empty value, as in `{env!="dev"}`.
+/// Parses a selector that restricts other selectors. All of its matchers may match the empty string, as in
+/// `{env!="dev"}`.
 pub fn parse_label_filter(text: &str) -> Result<Vec<Matcher>, ParseError> {
     Ok(lone_selector(text)?.0.matchers)
 }
@@ -71,7 +72,7 @@ pub(super) struct Parser<'a> {
     limits: ParseLimits,
     nesting: usize,
     operators: usize,
-    /// Length of the query and of all that its macros stand for.
+    /// The total length of the query and its macro expansions.
     bytes: usize,
 }
 
@@ -99,7 +100,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Parses a text that stands for a part of the query, and counts it as such.
+    /// Parses a macro expansion, counting it against the limits of the enclosing query.
     pub(super) fn parse_within(&mut self, text: &str) -> Parsed<Expr> {
         let mut parser = Parser { query: text, tokens: Vec::new(), next: 0, ..*self };
         parser.read_words()?;
@@ -108,7 +109,7 @@ impl<'a> Parser<'a> {
         Ok(expr)
     }
 
-    // Words.
+    // Tokens.
 
     pub(super) fn token(&self) -> &Token {
         &self.tokens[self.next]
@@ -131,13 +132,13 @@ impl<'a> Parser<'a> {
         &self.query[span.start..span.end]
     }
 
-    /// The bytes from `start` to the end of the word taken last.
+    /// The span from `start` to the end of the last consumed token.
     pub(super) fn span_from(&self, start: usize) -> Span {
         let end = self.next.checked_sub(1).map_or(start, |last| self.tokens[last].span.end);
         Span::new(start, end)
     }
 
-    /// Takes a word. The last one (end of input or an error) is never passed.
+    /// Consumes a token. The final token (end of input or an error) is never consumed.
     pub(super) fn advance(&mut self) -> Span {
         let span = self.span();
         if self.next + 1 < self.tokens.len() {
@@ -168,7 +169,7 @@ impl<'a> Parser<'a> {
         self.error(ParseErrorKind::Syntax, span, message)
     }
 
-    /// The error of a word that cannot stand here. If it is the lexer's error, that is the message.
+    /// Builds the error for an unexpected token. For a lexer error token, its message is used.
     pub(super) fn unexpected(&self, context: &str, expected: &str) -> ParseError {
         let token = self.token();
         let described = token.kind.describe(self.text(token.span));
@@ -189,7 +190,7 @@ impl<'a> Parser<'a> {
         if self.accept(kind) { Ok(()) } else { Err(self.unexpected(context, expected)) }
     }
 
-    /// Runs `parse` one level deeper.
+    /// Runs `parse` one nesting level deeper. Fails if that exceeds the limit.
     pub(super) fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         if self.nesting >= self.limits.nesting_max {
             let max = self.limits.nesting_max;
@@ -215,7 +216,7 @@ impl<'a> Parser<'a> {
 
     // Expressions.
 
-    /// An expression of operators that bind at least as tight as `precedence_min`.
+    /// Parses an expression whose operators have a precedence of at least `precedence_min`.
     fn expression(&mut self, precedence_min: u8) -> Parsed<Expr> {
         self.nested(|parser| {
             let mut left = parser.operand()?;
@@ -291,7 +292,7 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    /// A sign and what it applies to, or an operand with its modifiers.
+    /// Parses a unary expression, or a primary expression with its modifiers.
     fn operand(&mut self) -> Parsed<Expr> {
         let op = match self.peek() {
             TokenKind::Operator(BinaryOp::Add) => UnaryOp::Plus,
@@ -454,7 +455,7 @@ impl<'a> Parser<'a> {
 
     // Literals.
 
-    /// A number, or a duration as seconds; nothing is taken if neither is next.
+    /// Parses a number, or a duration as seconds. Consumes nothing if the next token is neither.
     pub(super) fn number_literal(&mut self) -> Parsed<Option<NumberLiteral>> {
         let span = self.span();
         let text = self.text(span);
@@ -474,7 +475,7 @@ impl<'a> Parser<'a> {
         Ok(Some(literal))
     }
 
-    /// A number or duration with an optional sign.
+    /// Parses a number or duration with an optional sign.
     pub(super) fn signed_number(&mut self) -> Parsed<Option<f64>> {
         let negative = self.peek() == &TokenKind::Operator(BinaryOp::Subtract);
         if negative || self.peek() == &TokenKind::Operator(BinaryOp::Add) {

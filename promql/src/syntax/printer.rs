@@ -1,7 +1,7 @@
-//! Writes a syntax tree as text that reads back as the same tree.
+//! Prints a syntax tree as a query that parses back to the same tree.
 //!
-//! Source: `printer.go` of Prometheus. Matchers are sorted as texts, a name that a selector was written
-//! with stays outside of the braces, literal durations are normalised.
+//! Source: Prometheus's `printer.go`. Matchers are sorted by their printed form, a metric name written before
+//! the braces stays there, and literal durations are normalised.
 
 use std::fmt::{self, Display, Formatter, Write};
 
@@ -147,7 +147,7 @@ impl Display for DurationExpr {
     }
 }
 
-/// Label names, separated by commas, quoted where they must be.
+/// Formats label names separated by commas, quoted where necessary.
 struct LabelNames<'a>(&'a [String]);
 
 impl Display for LabelNames<'_> {

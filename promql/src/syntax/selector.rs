@@ -1,4 +1,4 @@
-//! Selectors and what may follow them: `{...}`, `[5m]`, `[1h:5m]`, `offset`, `@`, `anchored`, `smoothed`.
+//! Parses selectors and their suffixes: `{...}`, `[5m]`, `[1h:5m]`, `offset`, `@`, `anchored` and `smoothed`.
 
 use saturn_model::{METRIC_NAME, MatchOp, Matcher};
 
@@ -41,7 +41,7 @@ impl Parser<'_> {
         Ok((selector, span))
     }
 
-    /// Whether the next word can be a metric's name. Many reserved words can.
+    /// Whether the next token can be a metric name. Many keywords can.
     fn names_metric(&self) -> bool {
         match self.peek() {
             TokenKind::Identifier | TokenKind::MetricIdentifier | TokenKind::Aggregate(_) => true,
@@ -54,7 +54,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What stands in braces, after the left one; takes the right one too.
+    /// Parses the matchers after an opening brace, and consumes the closing brace.
     fn label_matchers(&mut self) -> Parsed<Vec<Matcher>> {
         let context = "label matching";
         let mut matchers = Vec::new();
@@ -86,7 +86,7 @@ impl Parser<'_> {
             TokenKind::EqualRegex => MatchOp::Regex,
             TokenKind::NotEqualRegex => MatchOp::NotRegex,
             TokenKind::Comma | TokenKind::RightBrace if quoted => {
-                // A text alone names the metric.
+                // A quoted string on its own is the metric name.
                 let matcher = Matcher::new(METRIC_NAME, MatchOp::Equal, &name);
                 return Ok(matcher.expect("an equality matcher has no pattern that could be bad"));
             }
@@ -101,7 +101,7 @@ impl Parser<'_> {
             .map_err(|e| self.syntax_error(self.span_from(span.start), e.to_string()))
     }
 
-    /// A string literal that must be text: labels are UTF-8 everywhere.
+    /// Parses a string literal that must be valid UTF-8, as all labels are.
     fn matcher_text(&mut self) -> Parsed<String> {
         let span = self.span();
         let bytes = self.string_literal()?;
@@ -109,7 +109,7 @@ impl Parser<'_> {
             .map_err(|_| self.syntax_error(span, "label name or value is not valid UTF-8"))
     }
 
-    /// Applies everything that may follow an operand without an operator.
+    /// Parses all ranges and modifiers that follow an operand.
     pub(super) fn modifiers(&mut self, mut expr: Expr) -> Parsed<Expr> {
         loop {
             match self.peek() {
@@ -182,7 +182,7 @@ impl Parser<'_> {
             }
             _ => {
                 let seconds = self.signed_number()?.ok_or_else(|| self.unexpected("@", "timestamp"))?;
-                // 2^63, the bound of Prometheus, and exactly a float.
+                // 2^63 is Prometheus's bound, and is exactly representable as a float.
                 if seconds.is_nan() || seconds.abs() >= 9_223_372_036_854_775_808.0 {
                     let text = match seconds {
                         _ if seconds.is_finite() => format!("{seconds:.6}"),
@@ -230,7 +230,7 @@ impl Parser<'_> {
     }
 }
 
-/// The modifiers of an expression that can have some.
+/// The time modifiers of an expression, if it can have any.
 fn time_modifiers(expr: &mut Expr) -> Option<&mut TimeModifiers> {
     match &mut expr.kind {
         ExprKind::VectorSelector(selector) => Some(&mut selector.time),

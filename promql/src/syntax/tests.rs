@@ -1,5 +1,4 @@
-//! What the parser makes of queries, and the limits that keep it safe. Prometheus's own cases are run by
-//! the integration tests.
+//! Unit tests of the parser and its limits. The integration tests run Prometheus's own cases.
 
 use crate::ast::{BinaryOp, Expr, ExprKind};
 use crate::{ParseErrorKind, ParseLimits, evaluate, parse, parse_selector, parse_with_limits};
@@ -8,7 +7,7 @@ fn error(query: &str) -> String {
     parse(query).expect_err("an invalid query").to_string()
 }
 
-/// The expression with every operation in parentheses.
+/// Prints the expression with every operation in parentheses.
 fn explicit(expr: &Expr) -> String {
     match &expr.kind {
         ExprKind::Binary(b) => {
@@ -109,7 +108,7 @@ fn limits_are_errors() {
     assert!(long.message.contains("query_bytes_max"), "{long}");
 }
 
-/// The largest query that is allowed is parsed, printed, evaluated and dropped on a small stack.
+/// The largest allowed query can be parsed, printed, evaluated and dropped on a small stack.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the size of the stack is what is tested")]
 fn the_deepest_query_fits_a_small_stack() {

@@ -1,21 +1,21 @@
-//! The words of the language.
+//! The tokens of PromQL.
 
 use crate::Span;
 use crate::syntax::ast::{AggregateOp, BinaryOp};
 
-/// One word of a query and where it stands.
+/// A token with its source position.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Token {
     pub(crate) kind: TokenKind,
     pub(crate) span: Span,
 }
 
-/// What a word is. Inside braces and brackets the lexer accepts fewer of them.
+/// The type of a token. The lexer accepts only some of them inside braces and brackets.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum TokenKind {
-    /// Nothing follows.
+    /// The end of the query.
     EndOfInput,
-    /// No word of the language starts here; the text says why. Nothing follows.
+    /// A lexing error with its message. It is always the last token.
     Error(String),
     Identifier,
     /// An identifier with a colon.
@@ -67,7 +67,7 @@ pub(crate) enum Keyword {
     Range,
 }
 
-/// The reserved word that `word` is, in any case of its letters.
+/// Looks up a reserved word, ignoring case.
 pub(crate) fn reserved_word(word: &str) -> Option<TokenKind> {
     let keyword = |keyword| Some(TokenKind::Keyword(keyword));
     let lower = word.to_ascii_lowercase();
@@ -102,7 +102,7 @@ pub(crate) fn reserved_word(word: &str) -> Option<TokenKind> {
 }
 
 impl TokenKind {
-    /// How Prometheus names the word in `unexpected ...`. `text` is the word itself.
+    /// Describes the token as in Prometheus's `unexpected ...` errors. `text` is the token's source text.
     pub(crate) fn describe(&self, text: &str) -> String {
         match self {
             TokenKind::EndOfInput => "end of input".into(),
@@ -133,7 +133,7 @@ impl TokenKind {
     }
 }
 
-/// Long words are cut after ten characters.
+/// Quotes a token, truncated to ten characters.
 fn shorten(text: &str) -> String {
     let quoted = |text: &str| crate::go_text::quote(text.as_bytes());
     match text.char_indices().nth(10) {

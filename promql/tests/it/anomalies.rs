@@ -1,4 +1,4 @@
-//! How many labelled anomalies the scores find, and how many of their alerts are false.
+//! Measures the precision and recall of the anomaly scores on synthetic series with labelled anomalies.
 
 mod series;
 
@@ -13,7 +13,7 @@ use crate::scripts::report;
 use series::{Difficulty, POINTS, Random, Series, TEST, WEEK, generate, shape};
 
 const STEP_MS: i64 = 5 * 60_000;
-/// An alert is right if it comes up to half an hour late.
+/// An alert counts as correct if it comes up to this many steps (half an hour) late.
 const LATE: usize = 6;
 
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl Figures {
     }
 }
 
-/// The answers to a range query over the steps, by the label `name`.
+/// Runs a range query over the steps, and returns the result by the label `name`.
 fn query(text: &str, series: &[Series], steps: Range<usize>) -> BTreeMap<String, SeriesColumns> {
     let mut store = Store::default();
     for one in series {
@@ -48,8 +48,8 @@ fn query(text: &str, series: &[Series], steps: Range<usize>) -> BTreeMap<String,
     matrix.into_iter().map(|one| (one.labels.get("name").expect("a name").to_owned(), one)).collect()
 }
 
-/// The steps from which and to which alerts fire. One needs two scores above 1 in a row, and goes on if the next one
-/// begins within half an hour.
+/// Returns the step ranges in which alerts fire. An alert needs two consecutive scores above 1, and is merged
+/// with the next one if that starts within half an hour.
 fn alerts(scores: &SeriesColumns) -> Vec<(usize, usize)> {
     let mut found: Vec<(usize, usize)> = Vec::new();
     let mut run = 0;
@@ -94,7 +94,7 @@ fn judge(what: &str, text: &str, series: &[Series], steps: Range<usize>) -> Figu
     figures
 }
 
-/// Wants as much precision and recall as the method has without PromQL, less two of a hundred.
+/// Asserts the precision and recall that the method achieves outside PromQL, minus two percentage points.
 fn expect(mode: &str, difficulty: Difficulty, precision_percent: f64, recall_percent: f64) {
     let text = format!("anomaly_score(m, \"{mode}\")");
     let what = format!("{mode}, {}", if difficulty == Difficulty::Easy { "easy" } else { "hard" });
@@ -124,8 +124,8 @@ fn agile_hard() {
     expect("weekly-agile", Difficulty::Hard, 77.0, 93.0);
 }
 
-/// Twelve hosts share their load. Twenty times one of them leaves the others for an hour; three times the load of all
-/// doubles, which makes no outlier.
+/// Twelve hosts share a load. Twenty times, one host deviates for an hour. Three times, the load of all hosts
+/// doubles, which is not an outlier.
 #[test]
 fn outliers_among_hosts() {
     let mut random = Random(5);

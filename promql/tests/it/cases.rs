@@ -1,4 +1,4 @@
-//! Prometheus's cases for the parser and the printer.
+//! Runs Prometheus's test cases for the parser and the printer.
 
 use saturn_promql::parse;
 use saturn_test_support::conformance;
@@ -13,7 +13,7 @@ fn cases(file: &str) -> Vec<Value> {
     }
 }
 
-/// What is wrong with a case, if anything. Cases that are Go source or not UTF-8 cannot be run.
+/// Runs one case. Returns `None` for cases that cannot be run because they are Go source or not UTF-8.
 fn check_parse_case(case: &Value) -> Option<Result<(), String>> {
     let input = case["input"].as_str()?;
     let first = &case["errors"][0];

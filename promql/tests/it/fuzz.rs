@@ -1,9 +1,9 @@
-//! The fuzzers' bodies over the queries of our scripts, mutations of them, and random texts. Every run sees the
-//! same inputs.
+//! Runs the fuzz targets on the queries of our scripts, on mutations of them, and on random input. The inputs
+//! are the same in every run.
 
 use saturn_promql::fuzz;
 
-/// Inputs of each body.
+/// The number of inputs per target.
 const INPUTS: usize = 20_000;
 
 const TOKENS: &[&str] = &[
@@ -99,7 +99,7 @@ impl Random {
     }
 }
 
-/// The queries of our own scripts, each on a line that begins with `eval`.
+/// Collects the queries from the `eval` lines of our own scripts.
 fn corpus() -> Vec<Vec<u8>> {
     let mut queries = Vec::new();
     for entry in std::fs::read_dir("testdata").expect("the folder of scripts") {
@@ -115,7 +115,7 @@ fn corpus() -> Vec<Vec<u8>> {
     queries
 }
 
-/// A query of the corpus, whole or changed, two of them mixed, or tokens in any order.
+/// Generates an input: a corpus query, a mutation of one, a mix of two, or random tokens.
 fn input(random: &mut Random, corpus: &[Vec<u8>]) -> Vec<u8> {
     let mut text = corpus[random.below(corpus.len())].clone();
     match random.below(4) {

@@ -1,4 +1,5 @@
-//! Inputs that are made to cost: each is refused, or answered within its memory limit, on little CPU.
+//! Tests that deliberately expensive queries are rejected, or evaluated within the memory limit, using little
+//! CPU.
 
 use std::sync::Arc;
 
@@ -8,17 +9,18 @@ use saturn_promql::{
     parse_with_limits,
 };
 
-/// CPU time that a refusal may take. What grows with the square of a text takes many seconds, on any machine.
+/// Maximum CPU time for a rejection. Quadratic behaviour would take many seconds on any machine.
 const CPU_MS_MAX: f64 = 250.0;
 
-/// CPU milliseconds of this thread so far.
+/// The CPU time that this thread has used, in milliseconds.
 fn cpu_ms() -> f64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
     let ns: f64 = text.split(' ').next().and_then(|ns| ns.parse().ok()).expect("nanoseconds on the CPU");
     ns / 1e6
 }
 
-/// Runs `f`, again if that seems to cost much: the quickest run says what it costs, others may have been disturbed.
+/// Runs `f` and asserts that it is cheap. A slow run is repeated and the fastest counts, because other load
+/// may have disturbed it.
 fn cheaply<T>(what: &str, f: impl Fn() -> T) -> T {
     let mut quickest = f64::MAX;
     for _ in 0..20 {
@@ -32,7 +34,7 @@ fn cheaply<T>(what: &str, f: impl Fn() -> T) -> T {
     panic!("{what} took {quickest} ms of CPU");
 }
 
-/// The hostile texts, and a word of the refusal with a limit on bytes that lets them through.
+/// The hostile queries, each with a word of the error that is expected when the length limit is raised.
 fn texts() -> Vec<(&'static str, String, &'static str)> {
     vec![
         ("100,000 parentheses", format!("{}1{}", "(".repeat(100_000), ")".repeat(100_000)), "nest"),
@@ -70,7 +72,7 @@ fn texts_are_refused_by_their_form() {
     }
 }
 
-/// One series with a sample each minute of a day.
+/// A source with one series that has a sample every minute for a day.
 struct Day;
 
 impl Source for Day {
@@ -110,7 +112,7 @@ fn evaluations_stay_within_their_memory() {
         "m offset 290y",
         "label_replace(m, \"x\", \"$1$1$1$1\", \"__name__\", \"(.*)\")",
     ] {
-        // An answer or a refusal: either way it costs little.
+        // Whether the query succeeds or is rejected, it must be cheap.
         let _ = cheaply(query, || run(query).map(|result| result.value));
     }
 }

@@ -1,4 +1,4 @@
-//! Integration tests of the query language: Prometheus's own scripts and cases, ours, and properties.
+//! Integration tests of PromQL: Prometheus's scripts and cases, our own scripts, and property tests.
 
 mod anomalies;
 mod cases;

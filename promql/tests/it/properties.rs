@@ -1,5 +1,5 @@
-//! Properties of the language: what is printed reads back, nothing panics, a range query is its instant
-//! queries side by side, and a naive evaluator agrees.
+//! Property tests of PromQL: printed queries round-trip, nothing panics, a range query equals its instant
+//! queries, and a naive evaluator gives the same results.
 
 use std::collections::BTreeMap;
 
@@ -141,7 +141,7 @@ fn vector() -> BoxedStrategy<String> {
     .boxed()
 }
 
-/// Removes all places, so that trees of different texts can be compared.
+/// Clears all spans, so that trees from different source strings can be compared.
 fn erase(expr: &mut Expr) {
     expr.span = Span::default();
     match &mut expr.kind {
@@ -267,8 +267,8 @@ fn params(start: i64, count: i64, step: i64) -> EvalParams {
     EvalParams::range(TimestampMs(start), TimestampMs(start + (count - 1) * step), step)
 }
 
-/// Cuts all work into parts and runs them from the last to the first: as far from one after the other as one thread
-/// can be.
+/// An executor that splits all work and runs the parts in reverse order, to expose any dependence on order
+/// with a single thread.
 struct Backwards(usize);
 
 impl Executor for Backwards {
@@ -281,7 +281,7 @@ impl Executor for Backwards {
     }
 }
 
-/// `sum by (a) (rate(m[2m] offset 10s))` and the like.
+/// Generates queries such as `sum by (a) (rate(m[2m] offset 10s))`.
 fn aggregation_of_a_selector() -> impl Strategy<Value = String> {
     let op = prop::sample::select(vec!["sum", "avg", "count", "min", "max"]);
     let grouping =
@@ -310,7 +310,7 @@ fn aggregation_of_a_selector() -> impl Strategy<Value = String> {
     })
 }
 
-/// The answer as a map, or the text of the error.
+/// Evaluates a query and returns its series, or the error message.
 fn answer(expr: &Expr, params: &EvalParams, store: &Store) -> Result<Vec<SeriesColumns>, String> {
     let source = Announced { store, requests: selector_requests(expr, params) };
     match evaluate(expr, params, &source, &|| false).map_err(|e| e.to_string())?.value {
@@ -367,7 +367,7 @@ fn depends_on_range(query: &str) -> bool {
     ["start()", "end()", "range()", "step()"].iter().any(|f| query.contains(f))
 }
 
-// A naive evaluator: one step, one series, straight from the rules.
+// A naive evaluator for one step of one series, written directly from the specification.
 
 fn naive(function: &str, samples: &BTreeMap<i64, f64>, time: i64, range: i64) -> Option<f64> {
     let window: Vec<(i64, f64)> = samples
@@ -458,7 +458,7 @@ proptest! {
         let mut range = params(start * 10_000, count, step * 10_000);
         range.name_removal = if delayed { NameRemoval::Delayed } else { NameRemoval::Immediate };
         range.lookback_ms = 60_000;
-        // Two series may collide at one step, or in all steps together: those errors need not agree.
+        // Two series may collide at one step or only across steps, so such errors need not agree.
         let Ok(matrix) = answer(&expr, &range, &store) else { return Ok(()) };
         let mut columns = Cells::new();
         for i in 0..count {

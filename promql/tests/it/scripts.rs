@@ -1,4 +1,4 @@
-//! Prometheus's own scripts, and ours.
+//! Runs Prometheus's promqltest scripts and our own.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use saturn_promql::NameRemoval;
 use saturn_promql::promqltest::{Failure, Score, run_script};
 use saturn_test_support::conformance;
 
-/// Shows a line to whoever runs the tests.
+/// Prints a line to the test output.
 #[expect(clippy::print_stdout, reason = "the counts are the result of this test")]
 pub(crate) fn report(line: &str) {
     println!("{line}");
@@ -20,7 +20,7 @@ fn scripts_in(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Runs all scripts of a folder and fails if any evaluation does. Returns the number of evaluations.
+/// Runs all scripts in a directory and fails if any evaluation does. Returns the number of evaluations.
 fn run_folder(folder: &Path, name_removal: NameRemoval) -> usize {
     let (mut total, mut failures) = (Score::default(), Vec::new());
     for path in scripts_in(folder) {
@@ -52,7 +52,7 @@ fn conformance_prometheus_scripts() {
     conformance::assert_compared(run_folder(&conformance::path("promqltest"), NameRemoval::Delayed), 1927);
 }
 
-/// Runs our own scripts: those of `testdata` and those of its `special` folder.
+/// Runs our own scripts in `testdata` and in its subdirectory `special`.
 fn run_own(special: &str, name_removal: NameRemoval) {
     let folder = Path::new("testdata");
     run_folder(folder, name_removal);
@@ -69,7 +69,7 @@ fn own_scripts_with_immediate_name_removal() {
     run_own("immediate", NameRemoval::Immediate);
 }
 
-/// What is wrong is named by its line, and nothing is wrong with what is right.
+/// Failures are reported with their line numbers, and correct evaluations pass.
 #[test]
 fn failures_are_named() {
     let script = "load 1m\n  m 1 2 3\n\neval instant at 1m m\n  m 2\n\nEVAL instant at 1m m\n  m 3\n\nclear\n\n\
@@ -80,7 +80,7 @@ fn failures_are_named() {
     assert_eq!(failures, ["line 7: m: m: got Float(2.0), want Some(Some(Float(3.0)))"]);
 }
 
-/// A script that cannot be read fails with the line and the reason, whatever is in it.
+/// An invalid script fails with a line number and a reason.
 #[test]
 fn broken_scripts_are_refused() {
     for (script, line, reason) in [

@@ -1,7 +1,7 @@
-//! Aggregations that pick series: `topk`, `bottomk`, `limitk`, `limit_ratio`.
+//! Evaluates the aggregations that select series: `topk`, `bottomk`, `limitk` and `limit_ratio`.
 //!
-//! They decide at each step on its own, so a picked series may have gaps. Picked series keep their
-//! labels. In an instant query the order of the result is part of the answer.
+//! Each step is decided independently, so a selected series may have gaps. Selected series keep their labels.
+//! In an instant query, the order of the result is significant.
 
 use std::cmp::Ordering;
 
@@ -28,7 +28,8 @@ impl Evaluator<'_> {
         if aggregate.op == AggregateOp::LimitRatio {
             return self.limit_ratio(block, params, param.span);
         }
-        // NaN makes the maximum NaN, so that it is not taken for small.
+        // A NaN must propagate to the maximum, so that it is reported instead of being treated as less than
+        // 1.
         let max = params.iter().copied().reduce(|a, b| if a.is_nan() || a > b { a } else { b });
         if max.is_none_or(|max| max < 1.0) {
             return Ok(block.like());
@@ -85,7 +86,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// Where a hash lies between 0 and 1.
+/// Maps a hash to the range from 0 to 1.
 #[expect(clippy::cast_precision_loss, reason = "as in Prometheus, the hash becomes a float")]
 fn hash_position(hash: u64) -> f64 {
     hash as f64 / u64::MAX as f64
@@ -95,7 +96,7 @@ fn check_count_params(params: &[f64]) -> Result<(), EvalError> {
     if params.iter().any(|param| param.is_nan()) {
         return Err(EvalError::Execution("Parameter value is NaN".into()));
     }
-    // 2^63, exactly a float.
+    // 2^63, which is exactly representable as a float.
     let bound = 9_223_372_036_854_775_808.0;
     match params.iter().find(|param| param.abs() >= bound) {
         None => Ok(()),
@@ -107,7 +108,7 @@ fn check_count_params(params: &[f64]) -> Result<(), EvalError> {
     }
 }
 
-/// The chosen members of a group at one step, in the order of an instant answer.
+/// Selects members of a group at one step, in the order of an instant query's result.
 fn choose(op: AggregateOp, block: &Block, group: &Group, step: usize, count: usize) -> Vec<usize> {
     let members = group.members.iter();
     let mut chosen: Vec<(usize, f64)> =
@@ -120,18 +121,18 @@ fn choose(op: AggregateOp, block: &Block, group: &Group, step: usize, count: usi
     chosen.into_iter().map(|(member, _)| member).collect()
 }
 
-/// Keeps the `count` that come first, in order. Equal ones stay in the order of the members, which ascend.
+/// Keeps the first `count` members in sort order. Ties are ordered by ascending member index.
 fn keep_first(members: &mut Vec<(usize, f64)>, count: usize, order: fn(f64, f64) -> Ordering) {
     let by_rank = |a: &(usize, f64), b: &(usize, f64)| order(a.1, b.1).then(a.0.cmp(&b.0));
     if count < members.len() {
-        // Few are wanted as a rule: the others need no order.
+        // `count` is usually small, so avoid sorting the members that are dropped.
         members.select_nth_unstable_by(count, by_rank);
         members.truncate(count);
     }
     members.sort_unstable_by(by_rank);
 }
 
-/// The value by which a sample is ranked; histograms have none.
+/// The value by which a sample is ranked; NaN for a histogram.
 fn order_of(cell: Cell<'_>) -> f64 {
     match cell {
         Cell::Float(value) => value,

@@ -1,23 +1,23 @@
-//! The state of an aggregation: a summary of the values of a group so far.
+//! Accumulators that hold the running state of an aggregation for one group and step.
 //!
-//! Source: `aggregation` of Prometheus's `engine.go`.
+//! Source: `aggregation` in Prometheus's `engine.go`.
 
 use crate::eval::base::numerics::{KahanSum, Mean};
 use crate::eval::functions::over_time::{larger, smaller};
 use serde::{Deserialize, Serialize};
 
-/// The values of one group at one step. Its default has seen none.
+/// Accumulates the values of one group at one step. The default value is empty.
 pub(crate) trait Accumulator: Copy + Default {
     /// Adds a value.
     fn add(&mut self, value: f64);
 
-    /// The result, of at least one value.
+    /// Returns the result. At least one value must have been added.
     fn finish(self) -> f64;
 }
 
-/// An accumulator that can merge parts of a group.
+/// An accumulator whose partial results can be merged.
 pub(crate) trait Mergeable: Accumulator {
-    /// Adds the values of another accumulator. Sums and means equal those in another order up to rounding.
+    /// Merges another accumulator into this one. Sums and means are independent of the order, up to rounding.
     fn merge(&mut self, other: Self);
 }
 
@@ -53,7 +53,7 @@ impl Mergeable for Mean {
     }
 }
 
-/// How many values.
+/// Accumulator for `count`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Count(f64);
 
@@ -73,7 +73,7 @@ impl Mergeable for Count {
     }
 }
 
-/// Whether there is any: `group`.
+/// Accumulator for `group`, whose result is always 1.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct One;
 
@@ -85,7 +85,7 @@ impl Accumulator for One {
     }
 }
 
-/// The smallest value.
+/// Accumulator for `min`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Least(f64);
 
@@ -111,7 +111,7 @@ impl Mergeable for Least {
     }
 }
 
-/// The largest value.
+/// Accumulator for `max`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Greatest(f64);
 
@@ -163,7 +163,7 @@ impl Accumulator for Variance {
     }
 }
 
-/// The root of [`Variance`].
+/// Accumulator for `stddev`: the square root of [`Variance`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Deviation(Variance);
 
@@ -197,7 +197,7 @@ mod tests {
         all
     }
 
-    /// The result of all values, and that of parts that are merged.
+    /// Returns the result of accumulating all values at once, and the result of merging partial accumulators.
     fn both_ways<A: Mergeable>(values: &[f64], cuts: &[usize]) -> (f64, f64) {
         let mut merged = A::default();
         let mut rest = values;
@@ -223,7 +223,8 @@ mod tests {
             ] {
                 prop_assert!(whole == parts || whole.is_nan() && parts.is_nan(), "{} {}", whole, parts);
             }
-            // Opposite numbers near the largest one leave nothing that a tolerance could be relative to.
+            // Huge values of opposite sign cancel out, so the tolerance is relative to the inputs instead of
+            // the result.
             let scale = values.iter().filter(|v| v.is_finite()).fold(0.0, |max: f64, v| max.max(v.abs()));
             for (whole, parts) in [both_ways::<KahanSum>(&values, &cuts), both_ways::<Mean>(&values, &cuts)] {
                 let near = (whole - parts).abs() <= scale * 1e-14;
@@ -233,7 +234,7 @@ mod tests {
     }
 
     proptest! {
-        // Replicas that differ for a moment change the order in which series are added.
+        // Replicas that differ briefly change the order in which series are added.
         #[test]
         fn ordinary_sums_and_means_do_not_depend_on_the_order(
             values in prop::collection::vec((0_u32..1_000_000, 1_u32..1000), 1..60),

@@ -1,8 +1,9 @@
-//! Dense columns of results: series by steps, a value and its presence in each cell. Cells are floats; the few
-//! series that hold native histograms have a second column for them.
+//! Dense columnar storage for intermediate results: a matrix of series by steps, with a value and a presence
+//! flag in each cell. Cells are floats. Series that contain native histograms have an additional column for
+//! them.
 //!
-//! A block charges its cells to the query's budget before it allocates them, and releases them when it is
-//! dropped. So the memory of all existing blocks is limited.
+//! A block charges its cells to the query's budget before allocating them, and releases them when it is
+//! dropped. This bounds the memory of all live blocks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,12 +13,12 @@ use saturn_model::{Histogram, Labels, Memory, TakenMemory};
 use crate::error::EvalError;
 use crate::eval::base::params::SampleValue;
 
-/// Bytes that a sample takes, its share of room that columns have too much included.
+/// Estimated bytes per sample, including the spare capacity of columns.
 const SAMPLE_BYTES: usize = 16;
-/// Bytes that a series takes besides.
+/// Estimated overhead per series, in bytes.
 const SERIES_BYTES: usize = 64;
 
-/// The maximum number of samples that a query may hold at one time, and the memory budget for them.
+/// Limits the number of samples that a query holds at one time, and accounts for their memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     live: Arc<Live>,
@@ -25,14 +26,14 @@ pub(crate) struct Budget {
     memory: Memory,
 }
 
-/// How many samples are held now, and the most that ever were.
+/// The current and peak number of samples held.
 #[derive(Debug, Default)]
 struct Live {
     now: AtomicUsize,
     peak: AtomicUsize,
 }
 
-/// A part of the budget, given back on drop.
+/// A reservation of samples from a [`SampleBudget`], released on drop.
 #[derive(Debug)]
 pub(crate) struct Charge {
     budget: Budget,
@@ -45,32 +46,32 @@ impl Budget {
         Self { live: Arc::default(), limit, memory }
     }
 
-    /// The most samples that were held at one time.
+    /// The peak number of samples held at one time.
     pub(crate) fn peak(&self) -> usize {
         self.live.peak.load(Ordering::Relaxed)
     }
 
-    /// Takes nothing yet; see [`Charge::grow`].
+    /// Returns an empty reservation, to be extended with [`SampleReservation::grow`].
     pub(crate) fn charge(&self) -> Charge {
         Charge { budget: self.clone(), samples: 0, memory: self.memory.take_nothing() }
     }
 }
 
 impl Charge {
-    /// Takes `samples` more.
+    /// Reserves `samples` more samples.
     pub(crate) fn grow(&mut self, samples: usize) -> Result<(), EvalError> {
         let Budget { live, limit, .. } = &self.budget;
         let within = |now: usize| now.checked_add(samples).filter(|wanted| wanted <= limit);
         let before = live.now.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within);
         let before = before.map_err(|_| EvalError::TooManySamples { limit: *limit })?;
         live.peak.fetch_max(before + samples, Ordering::Relaxed);
-        // Counted from here on: they are given back with the rest if there is no memory for them.
+        // Count the samples first, so that they are released on drop even if the memory reservation fails.
         self.samples += samples;
         self.memory.grow(samples.saturating_mul(SAMPLE_BYTES))?;
         Ok(())
     }
 
-    /// Takes over what another one holds of the same budget.
+    /// Takes over another reservation of the same budget.
     fn absorb(&mut self, mut other: Self) {
         self.samples += std::mem::take(&mut other.samples);
         self.memory.absorb(&other.memory);
@@ -83,7 +84,7 @@ impl Drop for Charge {
     }
 }
 
-/// The labels of a series, and whether its name is to be removed in the end.
+/// The labels of a series, and whether its metric name is to be dropped at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct SeriesName {
     pub(crate) labels: Labels,
@@ -97,22 +98,22 @@ impl From<Labels> for SeriesName {
     }
 }
 
-/// Series by steps.
+/// An instant vector at every step of a grid: a dense matrix of series by steps.
 #[derive(Debug)]
 pub(crate) struct Block {
     steps: usize,
     pub(crate) names: Vec<SeriesName>,
     values: Vec<f64>,
     present: Vec<bool>,
-    /// Parallel to `names`; only series that have any histogram have a place for each step.
+    /// One entry per series. Only series that contain a histogram have a column of histogram cells.
     histograms: Vec<Option<HistogramCells>>,
     charge: Charge,
 }
 
-/// The histograms of one series. A present cell with a histogram is one, whatever its float.
+/// The histograms of one series by step. If a present cell has a histogram, its float is ignored.
 pub(crate) type HistogramCells = Vec<Option<Arc<Histogram>>>;
 
-/// One series of a block.
+/// A view of one series of a block.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Row<'a> {
     pub(crate) values: &'a [f64],
@@ -120,7 +121,7 @@ pub(crate) struct Row<'a> {
     histograms: Option<&'a [Option<Arc<Histogram>>]>,
 }
 
-/// One series of a block, to be changed.
+/// A mutable view of one series of a block.
 #[derive(Debug)]
 pub(crate) struct RowMut<'a> {
     pub(crate) values: &'a mut [f64],
@@ -128,14 +129,14 @@ pub(crate) struct RowMut<'a> {
     histograms: &'a mut Option<HistogramCells>,
 }
 
-/// What a present cell holds.
+/// The value of a present cell.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Cell<'a> {
     Float(f64),
     Histogram(&'a Arc<Histogram>),
 }
 
-/// One series on its way into a block.
+/// A reusable buffer for building one series before it is copied into a block.
 #[derive(Debug)]
 pub(crate) struct Column {
     values: Vec<f64>,
@@ -143,13 +144,13 @@ pub(crate) struct Column {
     histograms: Option<HistogramCells>,
 }
 
-/// What a histogram costs of the budget, beyond the cell that it is in (Prometheus's `totalHPointSize`).
+/// The budget cost of a histogram in addition to its cell (Prometheus's `totalHPointSize`).
 pub(crate) fn histogram_cost(histogram: &Histogram) -> usize {
     (histogram.size_bytes() + 8) / 16
 }
 
 impl Block {
-    /// A block without series.
+    /// Creates a block without series.
     pub(crate) fn new(steps: usize, budget: &Budget) -> Self {
         Self {
             steps,
@@ -161,17 +162,17 @@ impl Block {
         }
     }
 
-    /// How many steps each series has.
+    /// The number of steps.
     pub(crate) fn steps(&self) -> usize {
         self.steps
     }
 
-    /// How many series there are.
+    /// The number of series.
     pub(crate) fn len(&self) -> usize {
         self.names.len()
     }
 
-    /// Adds all series of a block of the same steps and budget.
+    /// Appends all series of a block with the same steps and budget.
     pub(crate) fn append(&mut self, mut other: Block) {
         self.names.append(&mut other.names);
         self.values.append(&mut other.values);
@@ -194,7 +195,7 @@ impl Block {
     /// Adds a series with the cells of `row`.
     pub(crate) fn push_row(&mut self, name: SeriesName, row: Row<'_>) -> Result<(), EvalError> {
         if let Some(histograms) = row.histograms {
-            // Shared with the row, but that may be gone sooner.
+            // The histograms are shared with `row`, but are charged again because `row` may be dropped first.
             self.charge.grow(histograms.iter().flatten().map(|histogram| histogram_cost(histogram)).sum())?;
         }
         let new = self.push(name)?;
@@ -226,7 +227,7 @@ impl Block {
         self.names.iter().enumerate().map(|(index, name)| (name, self.row(index)))
     }
 
-    /// Sets a cell, and charges what a histogram costs.
+    /// Sets a cell, charging the budget if the value is a histogram.
     pub(crate) fn set(&mut self, row: usize, step: usize, value: SampleValue) -> Result<(), EvalError> {
         if let SampleValue::Histogram(histogram) = &value {
             self.charge.grow(histogram_cost(histogram))?;
@@ -235,7 +236,7 @@ impl Block {
         Ok(())
     }
 
-    /// Replaces every float; histograms go.
+    /// Maps every float with `f`, and removes all histograms.
     pub(crate) fn map_floats(&mut self, mut f: impl FnMut(f64) -> f64) {
         self.remove_histograms();
         for (value, present) in self.values.iter_mut().zip(&self.present) {
@@ -255,7 +256,7 @@ impl Block {
         }
     }
 
-    /// Replaces every float, and every histogram by another one of the same size.
+    /// Maps every float and every histogram. A mapped histogram must keep its size.
     pub(crate) fn map_all(
         &mut self,
         of_float: impl Fn(f64) -> f64,
@@ -281,7 +282,7 @@ impl Block {
         Ok(block)
     }
 
-    /// A block of `steps` steps, each of them like the only one of this block.
+    /// Repeats this block's single step `steps` times.
     pub(crate) fn repeated(&self, steps: usize) -> Result<Block, EvalError> {
         let mut block = Block::new(steps, &self.charge.budget);
         for (name, row) in self.rows() {
@@ -293,14 +294,14 @@ impl Block {
         Ok(block)
     }
 
-    /// An empty block of the same shape and budget.
+    /// Creates an empty block with the same steps and budget.
     pub(crate) fn like(&self) -> Block {
         Block::new(self.steps, &self.charge.budget)
     }
 }
 
 impl<'a> Row<'a> {
-    /// What is at `step`, if anything is.
+    /// The cell at `step`, if it is present.
     pub(crate) fn get(&self, step: usize) -> Option<Cell<'a>> {
         self.present[step].then(|| match self.histograms.and_then(|cells| cells[step].as_ref()) {
             Some(histogram) => Cell::Histogram(histogram),
@@ -385,7 +386,7 @@ impl Column {
         RowMut { values, present, histograms }.set(step, value);
     }
 
-    /// As a row that can be copied into a block.
+    /// Returns a view that can be copied into a block.
     pub(crate) fn as_row(&self) -> Row<'_> {
         Row { values: &self.values, present: &self.present, histograms: self.histograms.as_deref() }
     }

@@ -1,19 +1,19 @@
-//! Counts the samples that an evaluation reads, step by step.
+//! Counts the samples that an evaluation reads at each step, for query statistics.
 //!
-//! Source: `QuerySamples` of Prometheus's `util/stats`. A histogram counts as many samples as its size says. What
-//! lies in the window of a step counts at that step, again for each step whose window it is in. Samples that a
-//! subquery reads do not count, but the results that the outer window holds do.
+//! Source: `QuerySamples` in Prometheus's `util/stats`. A histogram counts as several samples, depending on
+//! its size. A sample counts once for every step whose window contains it. Samples read inside a subquery are
+//! not counted as queryable, but the subquery results in the outer window are.
 
 use std::sync::{Mutex, PoisonError};
 
 use crate::eval::base::params::SampleStats;
 use serde::{Deserialize, Serialize};
 
-/// The counts of one grid of steps, added to by every selector on it.
+/// Sample counts for one grid of steps, shared by all selectors on that grid.
 #[derive(Debug)]
 pub(crate) struct SampleCounts(Mutex<StepCounts>);
 
-/// Counts of one selector, or of a part of its series.
+/// Sample counts of one selector, or of a subset of its series.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct StepCounts {
     queryable: Vec<u64>,
@@ -25,18 +25,18 @@ impl StepCounts {
         Self { queryable: vec![0; steps], read: vec![0; steps] }
     }
 
-    /// How many there are.
+    /// The number of steps.
     pub(crate) fn steps(&self) -> usize {
         self.queryable.len().min(self.read.len())
     }
 
-    /// Counts what one step looks at, of which `read` are new.
+    /// Records that a step looked at `queryable` samples, of which `read` were new.
     pub(crate) fn count(&mut self, step: usize, queryable: usize, read: usize) {
         self.queryable[step] += queryable as u64;
         self.read[step] += read as u64;
     }
 
-    /// Adds counts of the same steps; all together if there is room for one.
+    /// Adds the counts of `other` step by step. If this has only one step, it receives their total.
     pub(crate) fn add(&mut self, other: &StepCounts) {
         let sums = |sums: &mut [u64], counts: &[u64]| match sums {
             [total] => *total += counts.iter().sum::<u64>(),
@@ -52,7 +52,7 @@ impl SampleCounts {
         Self(Mutex::new(StepCounts::new(steps)))
     }
 
-    /// Counts of all steps together, whatever their number.
+    /// Creates a counter that sums all steps into one.
     pub(crate) fn total() -> Self {
         Self::new(1)
     }
@@ -66,7 +66,8 @@ impl SampleCounts {
         self.with(|all| all.add(counts));
     }
 
-    /// Adds what was looked at once for all steps: each step looks at it, the first reads it.
+    /// Adds the counts of an expression that was evaluated once for all steps. Its samples are queryable at
+    /// every step, and read at the first.
     pub(crate) fn add_to_each(&self, once: &SampleCounts) {
         let (queryable, read): (u64, u64) =
             once.with(|once| (once.queryable.iter().sum(), once.read.iter().sum()));
@@ -74,7 +75,7 @@ impl SampleCounts {
         self.add_read(read);
     }
 
-    /// Adds what a subquery read, for all steps together.
+    /// Adds the total number of samples that a subquery read.
     pub(crate) fn add_read_of(&self, subquery: &SampleCounts) {
         self.add_read(subquery.with(|counts| counts.read.iter().sum()));
     }

@@ -1,6 +1,6 @@
-//! The steps of an evaluation, and how `@`, `offset` and subqueries move them.
+//! The grid of evaluation steps, and how `@`, `offset` and subqueries shift it.
 //!
-//! Both the evaluator and [`selector_requests`](crate::selector_requests) use these functions, so that the
+//! The evaluator and [`selector_requests`](crate::selector_requests) both use these functions, so that the
 //! fetched data is exactly what the evaluation reads.
 
 use saturn_model::{Figure, Matcher, Resolutions, TimestampMs, Windows};
@@ -11,7 +11,7 @@ use crate::eval::base::params::{EvalParams, SelectorHints, SelectorRequest};
 use crate::eval::functions::thinned::Look;
 use crate::syntax::ast::{At, DurationSetting, Extension, Subquery, TimeModifiers, VectorSelector};
 
-/// Times `start`, `start + step_ms`, ...: `count` of them.
+/// A sequence of `count` timestamps: `start`, `start + step_ms`, and so on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Grid {
     pub(crate) start: i64,
@@ -19,7 +19,7 @@ pub(crate) struct Grid {
     pub(crate) count: usize,
 }
 
-/// Most steps of any grid; a subquery with more would not fit into memory anyway.
+/// Maximum number of steps in a grid. A subquery with more would not fit in memory anyway.
 const STEPS_MAX: i64 = 1 << 32;
 
 impl Grid {
@@ -49,7 +49,7 @@ impl Grid {
     }
 }
 
-/// How far beyond its range a selector sees.
+/// How far an `anchored` or `smoothed` selector reads beyond its range.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Reach {
     pub(crate) back_ms: i64,
@@ -66,12 +66,12 @@ impl Reach {
     }
 }
 
-/// The time that a selector looks at for each step: moved by `offset`, or pinned by `@`.
+/// Maps each step to the time that a selector reads: shifted by `offset`, or pinned by `@`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reference {
     pinned: Option<i64>,
     offset_ms: i64,
-    /// Of the samples that it looks at.
+    /// The downsampling resolutions of the selected samples.
     #[serde(default)]
     resolutions: Resolutions,
 }
@@ -88,15 +88,15 @@ impl Reference {
         Self { pinned, offset_ms, resolutions: Resolutions::default() }
     }
 
-    /// As [`Reference::new`], for samples that a source has.
+    /// Like [`ReferenceTime::new`], for a selector that reads stored samples, which may be downsampled.
     pub(crate) fn of_selector(time: &TimeModifiers, params: &EvalParams) -> Self {
         Self { resolutions: params.resolutions, ..Self::new(time, params) }
     }
 
-    /// What the steps themselves look at.
+    /// The identity mapping: each step reads its own time.
     pub(crate) const STEP: Self = Self { pinned: None, offset_ms: 0, resolutions: Resolutions::NONE };
 
-    /// The time that a selector with `time` looks at inside of a subquery that looks at this one.
+    /// The mapping for a selector with the modifiers `time`, nested in a subquery that has this mapping.
     pub(crate) fn then(self, time: &TimeModifiers, params: &EvalParams) -> Self {
         let inner = Self::of_selector(time, params);
         match inner.pinned {
@@ -109,29 +109,31 @@ impl Reference {
         }
     }
 
-    /// The time to look at for the evaluation time `time`.
+    /// The time to read for the evaluation time `time`. In downsampled data, it is rounded down to a period
+    /// boundary.
     pub(crate) fn at(self, time: i64) -> i64 {
         self.resolutions.floor(self.wanted_at(time))
     }
 
-    /// The same if all samples were there.
+    /// Like [`Self::at`], but without rounding for downsampled data.
     pub(crate) fn wanted_at(self, time: i64) -> i64 {
         self.pinned.unwrap_or(time).saturating_sub(self.offset_ms)
     }
 
-    /// The whole periods that the window `(start, end]` touches, and the length of the first. `None` if none is downsampled.
+    /// Widens the window `(start, end]` to whole downsampling periods, and also returns the length of the
+    /// first period. Returns `None` if no part of the window is downsampled.
     pub(crate) fn widen(self, start: i64, end: i64) -> Option<((i64, i64), i64)> {
         let period_ms = self.resolutions.period_at(start.saturating_add(1))?;
         Some(((start.div_euclid(period_ms).saturating_mul(period_ms), self.resolutions.ceil(end)), period_ms))
     }
 
-    /// Whether it knows that nothing finer is left than this.
+    /// Whether this mapping already accounts for the given downsampling resolutions.
     pub(crate) fn knows(self, resolutions: &Resolutions) -> bool {
         self.resolutions.cover(resolutions)
     }
 }
 
-/// A duration that must be positive once it is known.
+/// Resolves a duration, and fails unless it is positive.
 pub(crate) fn positive_duration(setting: &DurationSetting, params: &EvalParams) -> Result<i64, EvalError> {
     match setting.milliseconds(params.duration_context()) {
         ..=0 => Err(EvalError::Invalid("duration must be greater than 0".into())),
@@ -139,11 +141,12 @@ pub(crate) fn positive_duration(setting: &DurationSetting, params: &EvalParams) 
     }
 }
 
-/// Readers of shorter times look at all samples if these are there. So selectors that differ only in the functions around them are
-/// read once.
+/// Selectors that span at most this time read all raw samples, if these still exist. Selectors that differ
+/// only in their enclosing functions are then read once.
 const FEW_MS: i64 = 24 * 3_600_000;
 
-/// What a selector reads when it is evaluated on `grid`. `range_ms` is 0 for an instant selector.
+/// Builds the read request for a selector that is evaluated on `grid`. `range_ms` is 0 for an instant
+/// selector.
 pub(crate) fn request_of(
     selector: &VectorSelector,
     (range_ms, look): (i64, Look),
@@ -153,7 +156,7 @@ pub(crate) fn request_of(
     let reference = Reference::of_selector(&selector.time, params);
     let reach = Reach::of(selector.extension, params);
     let back_ms = match range_ms {
-        // An instant selector looks back in any case.
+        // An instant selector always uses the lookback.
         0 => params.lookback_ms,
         _ => range_ms.saturating_add(reach.back_ms),
     };
@@ -195,8 +198,8 @@ pub(crate) fn unique_matchers(matchers: &[Matcher]) -> Vec<Matcher> {
     unique
 }
 
-/// The steps at which a subquery evaluates its expression: multiples of its step since the epoch, after
-/// the start of the first window and up to the end of the last.
+/// The steps at which a subquery evaluates its expression: multiples of its step since the epoch, from after
+/// the start of the first window to the end of the last.
 pub(crate) fn subquery_grid(
     subquery: &Subquery,
     grid: &Grid,

@@ -1,4 +1,5 @@
-//! The labels of results: removes metric names, keeps other labels, and joins series that become equal.
+//! Label handling for results: drops metric names, filters labels, and merges series whose labels become
+//! equal.
 
 use std::collections::HashMap;
 
@@ -8,19 +9,19 @@ use crate::error::EvalError;
 use crate::eval::base::block::{Block, SeriesName};
 use crate::eval::base::params::SampleValue;
 
-/// The error when two series of one step have the same labels.
+/// The error for two series with the same labels at the same step.
 pub(crate) const SAME_LABELSET: &str = "vector cannot contain metrics with the same labelset";
 
-/// What to do with series that have the same labels.
+/// How to handle series that have the same labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Duplicates {
-    /// It is an error.
+    /// Fail with an error.
     Refuse,
-    /// Make one of them if they never have a value at the same step.
+    /// Merge them, provided that they never have a value at the same step.
     MergeDisjoint,
 }
 
-/// Labels that describe the metric and go together with its name.
+/// Whether a label describes the metric itself, and is dropped together with the metric name.
 pub(crate) fn is_metadata(name: &str) -> bool {
     matches!(name, METRIC_NAME | "__type__" | "__unit__")
 }
@@ -39,8 +40,8 @@ pub(crate) fn keep_labels(labels: &Labels, mut keep: impl FnMut(&str) -> bool) -
         .expect("a part of a label set is a label set")
 }
 
-/// Joins series with equal labels, in the place of the first one. If only one of two series is to lose its name,
-/// they stay separate, because their final labels differ.
+/// Merges series with equal labels, at the position of the first. Two series stay separate if only one of
+/// them is to lose its name, because their final labels differ.
 pub(crate) fn merge_duplicates(block: Block, duplicates: Duplicates) -> Result<Block, EvalError> {
     let mut first_with: HashMap<&SeriesName, usize> = HashMap::with_capacity(block.len());
     let mut target = Vec::with_capacity(block.len());
@@ -50,7 +51,7 @@ pub(crate) fn merge_duplicates(block: Block, duplicates: Duplicates) -> Result<B
     if first_with.len() == block.len() {
         return Ok(block);
     }
-    // Series without values are not there: Prometheus would not know them.
+    // Drop series without values first, because they would not exist in Prometheus.
     let kept: Vec<usize> = (0..block.len()).filter(|index| !block.row(*index).is_empty()).collect();
     if kept.len() < block.len() {
         return merge_duplicates(block.select(&kept)?, duplicates);
@@ -77,7 +78,7 @@ pub(crate) fn merge_duplicates(block: Block, duplicates: Duplicates) -> Result<B
     Ok(merged)
 }
 
-/// Collects series whose labels become known one by one.
+/// Builds a block from series whose labels are discovered incrementally.
 pub(crate) struct BlockBuilder {
     pub(crate) block: Block,
     rows: HashMap<SeriesName, usize>,
@@ -88,7 +89,7 @@ impl BlockBuilder {
         Self { block, rows: HashMap::new() }
     }
 
-    /// The row of the series with this name; a new one if there is none yet.
+    /// Returns the row of the series with these labels, creating it if needed.
     pub(crate) fn row(&mut self, labels: Labels, drop_name: bool) -> Result<usize, EvalError> {
         let name = SeriesName { labels, drop_name };
         if let Some(row) = self.rows.get(&name) {
@@ -100,7 +101,7 @@ impl BlockBuilder {
         Ok(row)
     }
 
-    /// Sets a cell; it is an error if it has a value already.
+    /// Sets a cell. Fails if it already has a value.
     pub(crate) fn set(&mut self, row: usize, step: usize, value: SampleValue) -> Result<(), EvalError> {
         if self.block.row(row).present[step] {
             return Err(EvalError::Execution(SAME_LABELSET.into()));

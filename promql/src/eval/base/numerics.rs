@@ -1,4 +1,4 @@
-//! Statistics on compensated sums: means, variances, quantiles and regressions.
+//! Statistics with compensated summation: means, variances, quantiles and regressions.
 //!
 //! Source: Prometheus's `functions.go` and `quantile.go`.
 
@@ -7,12 +7,12 @@ use crate::go_text::{count_to_float, to_integer};
 pub(crate) use crate::kahan::KahanSum;
 use serde::{Deserialize, Serialize};
 
-/// A mean that survives sums too large for a float.
+/// A running mean that switches to incremental computation if the sum would overflow.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Mean {
     count: f64,
     sum: KahanSum,
-    /// Whether `sum` has become the running mean itself.
+    /// Whether `sum` holds the running mean instead of the sum.
     incremental: bool,
 }
 
@@ -39,7 +39,7 @@ impl Mean {
         self.sum = scaled.plus(value / self.count);
     }
 
-    /// The mean of what both have seen.
+    /// Combines two running means.
     pub(crate) fn joined(self, other: Self) -> Self {
         if self.count == 0.0 || other.count == 0.0 {
             return if self.count == 0.0 { other } else { self };
@@ -69,7 +69,8 @@ impl Mean {
 }
 
 impl Mean {
-    /// The mean, which is the same to the bit in whichever order the values came. [`Mean::mean`] rounds twice, as Prometheus does.
+    /// The mean, computed so that it does not depend on the order of the values. [`Mean::mean`] rounds twice,
+    /// as Prometheus does.
     pub(crate) fn in_any_order(self) -> f64 {
         if self.incremental { self.mean() } else { self.sum.corrected() / self.count }
     }
@@ -82,7 +83,7 @@ pub(crate) fn mean(values: &[f64]) -> f64 {
     mean.mean()
 }
 
-/// [`mean`] of several windows.
+/// Computes [`mean`] for several windows at once.
 pub(crate) fn means(windows: [&[f64]; LANES]) -> [f64; LANES] {
     let mut means = [0.0; LANES];
     if windows.iter().all(|values| !values.is_empty()) {
@@ -98,14 +99,15 @@ pub(crate) fn means(windows: [&[f64]; LANES]) -> [f64; LANES] {
     settle(means, windows, mean)
 }
 
-/// The sum of the values of several windows, of which `one` computes that of one.
+/// Computes the sums of several windows at once. `one` is the fallback that sums a single window.
 pub(crate) fn sums(windows: [&[f64]; LANES], one: fn(&[f64]) -> f64) -> [f64; LANES] {
     let sums = sums_from([KahanSum::default(); LANES], windows);
     settle(sums.map(KahanSum::corrected), windows, one)
 }
 
-/// Adds the values of each window to its sum, side by side: one sum waits for each of its additions, several keep the
-/// processor busy. Where a sum is not finite, its compensation makes no sense.
+/// Adds the values of each window to its sum. The windows are interleaved because each addition depends on
+/// the previous one, and independent sums keep the CPU pipeline full. The compensation of a non-finite sum is
+/// meaningless.
 fn sums_from(mut sums: [KahanSum; LANES], windows: [&[f64]; LANES]) -> [KahanSum; LANES] {
     let common = windows.iter().map(|values| values.len()).min().unwrap_or(0);
     let heads = windows.map(|values| &values[..common]);
@@ -125,7 +127,8 @@ fn sums_from(mut sums: [KahanSum; LANES], windows: [&[f64]; LANES]) -> [KahanSum
     sums
 }
 
-/// What is not finite took another way, or never was: once a sum is infinite it stays so, or becomes NaN.
+/// Recomputes non-finite results with `one`, which handles overflow differently. Checking the result is
+/// enough, because a sum that becomes infinite stays infinite or becomes NaN.
 fn settle(mut results: [f64; LANES], windows: [&[f64]; LANES], one: fn(&[f64]) -> f64) -> [f64; LANES] {
     for (result, values) in results.iter_mut().zip(windows).filter(|(result, _)| !result.is_finite()) {
         *result = one(values);
@@ -164,7 +167,7 @@ pub(crate) fn quantile(phi: f64, values: &mut [f64]) -> f64 {
     values[to_index(lower)] * (1.0 - weight) + values[to_index(upper)] * weight
 }
 
-/// A non-negative whole number as an index.
+/// Converts a non-negative integral float to an index.
 fn to_index(value: f64) -> usize {
     usize::try_from(to_integer(value)).unwrap_or(0)
 }

@@ -1,4 +1,4 @@
-//! The parameters, the data source and the result of an evaluation.
+//! The parameters, data source and result types of an evaluation.
 
 use std::sync::Arc;
 
@@ -13,51 +13,53 @@ use crate::syntax::durations::DurationContext;
 /// Time range and settings of one evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EvalParams {
-    /// First step.
+    /// The time of the first step.
     pub start: TimestampMs,
-    /// No step lies after this.
+    /// The upper bound for the steps, inclusive.
     pub end: TimestampMs,
-    /// Distance of the steps; 0 for an instant query, which has the one step `start`.
+    /// The interval between steps; 0 for an instant query, whose only step is `start`.
     pub step_ms: i64,
     /// How far an instant selector looks back for a sample.
     pub lookback_ms: i64,
-    /// Step of subqueries that do not say theirs.
+    /// The step of subqueries that do not specify one.
     pub default_subquery_step_ms: i64,
-    /// Most samples that may be held at one time (`query.max-samples`).
+    /// Maximum number of samples held at one time (`query.max-samples`).
     pub samples_max: usize,
     /// When functions drop the metric's name.
     pub name_removal: NameRemoval,
-    /// Whether functions of counters look at start timestamps.
+    /// Whether counter functions use start timestamps.
     pub start_timestamps: StartTimestamps,
-    /// From here on, the source has all samples. Of earlier ones a few may be left, so it is told what the evaluation looks at.
+    /// The time from which the source has all raw samples. Earlier data may be downsampled, so requests for
+    /// it describe the windows that the evaluation needs.
     pub all_since: TimestampMs,
-    /// Where the source has only downsampled data. There, instant selectors look at the end of the last period, and windows are widened.
+    /// The time ranges in which the source has only downsampled data. There, instant selectors read the end
+    /// of the previous period, and windows are widened.
     pub resolutions: Resolutions,
 }
 
-/// Whether functions of counters look at start timestamps.
+/// Whether counter functions use start timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StartTimestamps {
-    /// No; what a stock Prometheus does.
+    /// Start timestamps are ignored, as in Prometheus by default.
     Ignored,
-    /// Yes (Prometheus's `use-start-timestamps`).
+    /// Start timestamps are used (Prometheus's `use-start-timestamps`).
     Used,
 }
 
 /// When functions drop the metric's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameRemoval {
-    /// At each operation that drops it; what a stock Prometheus does.
+    /// In each operation that drops it, as in Prometheus by default.
     Immediate,
     /// Once, at the very end (Prometheus's `promql-delayed-name-removal`).
     Delayed,
 }
 
-/// One read of an evaluation: the series that satisfy all matchers, with their samples in an inclusive time
-/// range.
+/// A read request of an evaluation: the series that satisfy all matchers, with their samples in an inclusive
+/// time range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SelectorRequest {
-    /// All must hold.
+    /// The matchers, all of which must hold.
     pub matchers: Vec<Matcher>,
     /// First millisecond, inclusive.
     pub start: TimestampMs,
@@ -70,61 +72,61 @@ pub struct SelectorRequest {
 /// How the samples of a selector will be used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SelectorHints {
-    /// Distance of the steps at which the selector is evaluated; 0 for one step.
+    /// The interval between the steps at which the selector is evaluated; 0 for a single step.
     pub step_ms: i64,
     /// The range of a range selector; 0 for an instant selector.
     pub range_ms: i64,
-    /// If the evaluation does not need each sample: what it looks at.
+    /// The windows that the evaluation reads, if it does not need every sample.
     pub windows: Option<Windows>,
 }
 
-/// The source of samples. An evaluation makes exactly the requests of
-/// [`selector_requests`](crate::selector_requests), possibly several times.
+/// The data source of an evaluation. The evaluation makes exactly the requests listed by
+/// [`selector_requests`](crate::selector_requests), possibly more than once each.
 pub trait Source: Sync {
-    /// The series of a request, each at most once, in any order. Samples outside of the requested range
-    /// do no harm; stale markers must be included.
+    /// Returns the series for a request, each at most once, in any order. Samples outside the requested range
+    /// are allowed. Stale markers must be included.
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError>;
 
-    /// The groups of an aggregation of one selector, if the source has computed them. Otherwise the evaluation reads
-    /// the selector and computes them itself.
+    /// Returns the result of a pushed-down aggregation, if the source has computed it. Otherwise, the
+    /// evaluator reads the selector and aggregates it itself.
     fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialGroups>>, SourceError> {
         let _ = aggregate;
         Ok(None)
     }
 }
 
-/// Why a source has no answer.
+/// An error from a data source.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{message}")]
 pub struct SourceError {
-    /// What happened.
+    /// The error message.
     pub message: String,
-    /// The error below, for logs and for the caller to look into.
+    /// The underlying error, for logs and for the caller to inspect.
     #[source]
     pub source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
-/// The value of a query, and remarks on it.
+/// The result of a query, with its annotations and statistics.
 #[derive(Clone, Debug)]
 pub struct QueryResult {
-    /// The value.
+    /// The result value.
     pub value: Value,
     /// Warnings and infos.
     pub annotations: Annotations,
-    /// How much data the evaluation looked at.
+    /// Statistics about the samples that the evaluation read.
     pub samples: SampleStats,
 }
 
-/// How many samples an evaluation looked at; a native histogram counts as several. The numbers are those of
-/// Prometheus's `stats`.
+/// Sample statistics of an evaluation, matching Prometheus's `stats`. A native histogram counts as several
+/// samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SampleStats {
-    /// For each step: its time, and all samples in the windows that it looked at.
+    /// For each step, its time and the number of samples in its windows.
     pub queryable_per_step: Vec<(i64, u64)>,
-    /// For each step: its time, and the samples in its windows that no step before it had looked at. What
-    /// subqueries read counts at the first step.
+    /// For each step, its time and the number of samples that it was the first to read. Samples read by
+    /// subqueries count at the first step.
     pub read_per_step: Vec<(i64, u64)>,
-    /// The most that were held in memory at one time.
+    /// The peak number of samples held in memory.
     pub peak: usize,
 }
 
@@ -138,23 +140,23 @@ pub enum Value {
         /// The number.
         value: f64,
     },
-    /// One text. What was not UTF-8 has become replacement characters.
+    /// A string. Invalid UTF-8 is replaced with replacement characters.
     String {
         /// The evaluation time.
         timestamp: TimestampMs,
-        /// The text.
+        /// The string.
         value: String,
     },
-    /// The answer to an instant query: one sample of each series, in the order that Prometheus gives.
+    /// An instant vector: one sample per series, in the same order as in Prometheus.
     Vector(Vec<VectorSample>),
-    /// Many samples of each series, sorted by labels.
+    /// A range vector or range query result, sorted by labels.
     Matrix(Vec<SeriesColumns>),
 }
 
-/// One sample of an instant query's answer.
+/// One sample of an instant vector.
 #[derive(Clone, Debug)]
 pub struct VectorSample {
-    /// What the series is called.
+    /// The series' labels.
     pub labels: Labels,
     /// The evaluation time.
     pub timestamp: TimestampMs,
@@ -162,10 +164,10 @@ pub struct VectorSample {
     pub value: SampleValue,
 }
 
-/// What a sample holds.
+/// The value of a sample.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SampleValue {
-    /// A number.
+    /// A float.
     Float(f64),
     /// A native histogram.
     Histogram(Arc<Histogram>),
@@ -198,7 +200,7 @@ impl EvalParams {
         Grid::covering(self.start.0, self.end.0, self.step_ms)
     }
 
-    /// Whether there is one step and the answer is a vector.
+    /// Whether this is an instant query.
     pub(crate) fn is_instant(&self) -> bool {
         self.step_ms == 0
     }
@@ -210,19 +212,19 @@ impl EvalParams {
 }
 
 impl SourceError {
-    /// An error with nothing below it.
+    /// Creates an error without an underlying cause.
     pub fn new(message: impl Into<String>) -> Self {
         Self { message: message.into(), source: None }
     }
 }
 
 impl SampleStats {
-    /// All samples in all windows of all steps.
+    /// The total number of samples in the windows of all steps.
     pub fn queryable(&self) -> u64 {
         self.queryable_per_step.iter().map(|(_, count)| count).sum()
     }
 
-    /// All samples that were read.
+    /// The total number of samples read.
     pub fn read(&self) -> u64 {
         self.read_per_step.iter().map(|(_, count)| count).sum()
     }

@@ -1,6 +1,6 @@
-//! The annotations of functions about series and samples, in Prometheus's words.
+//! Builds the warnings and infos that functions emit about series and samples, with Prometheus's messages.
 //!
-//! Source: the constructors of `util/annotations/annotations.go`.
+//! Source: the constructors in `util/annotations/annotations.go`.
 
 use saturn_model::Histogram;
 
@@ -9,7 +9,7 @@ use crate::go_text::quote;
 use crate::histogram::{Added, HistogramSum, IncompatibleSchemas, NanObservations};
 use crate::span::Span;
 
-/// Remarks about one series, at one place of the query.
+/// Emits annotations about one series at one position in the query.
 #[derive(Clone, Copy)]
 pub(crate) struct Remarks<'a> {
     pub(crate) evaluator: &'a Evaluator<'a>,
@@ -36,7 +36,7 @@ impl Operation {
     }
 }
 
-/// The end of a message that names the metric, if there is a name.
+/// The message suffix that names the metric; empty if there is no name.
 pub(crate) fn for_metric(name: &str) -> String {
     if name.is_empty() { String::new() } else { format!(" for metric name {}", quote(name.as_bytes())) }
 }
@@ -54,13 +54,13 @@ impl Remarks<'_> {
         quote(self.metric.as_bytes())
     }
 
-    /// A range holds both floats and histograms, and the function cannot take both.
+    /// Warns that a range mixes floats and histograms, which the function does not support.
     pub(crate) fn mixed_types(&self) {
         let metric = self.quoted_metric();
         self.warn(&format!("encountered a mix of histograms and floats for metric name {metric}"));
     }
 
-    /// A range holds both floats and histograms, and the function looks at floats only.
+    /// Reports that the function ignored the histograms in a range that also has floats.
     pub(crate) fn ignored_histograms(&self) {
         let metric = self.quoted_metric();
         self.inform(&format!(
@@ -68,7 +68,7 @@ impl Remarks<'_> {
         ));
     }
 
-    /// Histograms with exponential and custom buckets cannot be computed with.
+    /// Warns that histograms with exponential and custom buckets cannot be combined.
     pub(crate) fn mixed_schemas(&self) {
         let metric = self.quoted_metric();
         self.warn(&format!(
@@ -77,19 +77,19 @@ impl Remarks<'_> {
         ));
     }
 
-    /// A function of counters met a gauge.
+    /// Warns that a counter function was applied to a gauge histogram.
     pub(crate) fn not_a_counter(&self) {
         let metric = self.quoted_metric();
         self.warn(&format!("this native histogram metric is not a counter: {metric}"));
     }
 
-    /// A function of gauges met what is none.
+    /// Warns that a gauge function was applied to a histogram that is not a gauge.
     pub(crate) fn not_a_gauge(&self) {
         let metric = self.quoted_metric();
         self.warn(&format!("this native histogram metric is not a gauge: {metric}"));
     }
 
-    /// The name does not look like that of a counter.
+    /// Reports that the metric name does not look like a counter's.
     pub(crate) fn name_is_no_counters(&self) {
         let metric = self.quoted_metric();
         self.inform(&format!(
@@ -97,7 +97,7 @@ impl Remarks<'_> {
         ));
     }
 
-    /// A sample claims to have started before the one before it.
+    /// Warns that a sample's start timestamp precedes the previous sample.
     pub(crate) fn start_overlap(&self) {
         let metric = self.quoted_metric();
         self.warn(&format!(
@@ -105,33 +105,33 @@ impl Remarks<'_> {
         ));
     }
 
-    /// Custom buckets differed.
+    /// Reports that mismatched custom buckets were reconciled.
     pub(crate) fn reconciled(&self, operation: Operation) {
         self.inform(&format!("mismatched custom buckets were reconciled during {}", operation.name()));
     }
 
-    /// Some histograms say that there was a counter reset, others that there was none.
+    /// Warns that the counter reset hints of the histograms conflict.
     pub(crate) fn reset_collision(&self, operation: Operation) {
         self.warn(&format!("conflicting counter resets during histogram {}", operation.name()));
     }
 
-    /// An aggregation has no use for histograms.
+    /// Reports that an aggregation ignored histograms.
     pub(crate) fn ignored_in_aggregation(&self, aggregation: &str) {
         self.inform(&format!("ignored histogram in {aggregation} aggregation"));
     }
 
-    /// A group holds both floats and histograms.
+    /// Warns that a group mixes floats and histograms.
     pub(crate) fn mixed_aggregation(&self) {
         self.warn("encountered a mix of histograms and floats for aggregation");
     }
 
-    /// The same labels have both kinds of histograms.
+    /// Warns that the same labels have both a classic and a native histogram.
     pub(crate) fn mixed_classic_and_native(&self) {
         let name = for_metric(self.metric);
         self.warn(&format!("vector contains a mix of classic and native histograms{name}"));
     }
 
-    /// What NaN among the observations does to a result.
+    /// Reports the effect of NaN observations on a result.
     pub(crate) fn nan_observations(&self, effect: NanObservations) {
         let text = match effect {
             NanObservations::ResultIsNan => "input to histogram_quantile has NaN observations, result is NaN",
@@ -145,13 +145,13 @@ impl Remarks<'_> {
         self.inform(&format!("{text}{}", for_metric(self.metric)));
     }
 
-    /// Adds to a sum and remarks on what is remarkable, except for collisions of resets, which the functions
-    /// of one series handle themselves.
+    /// Adds a histogram to a sum, and annotates mismatched schemas or buckets. Reset collisions are not
+    /// reported, because functions of a single series handle resets themselves.
     pub(crate) fn add(&self, sum: &mut HistogramSum, other: &Histogram) -> Option<()> {
         self.check(sum.add(other), Operation::Addition)
     }
 
-    /// Subtracts, likewise.
+    /// Like [`Self::add`], but subtracts.
     pub(crate) fn subtract(&self, sum: &mut HistogramSum, other: &Histogram) -> Option<()> {
         self.check(sum.subtract(other), Operation::Subtraction)
     }

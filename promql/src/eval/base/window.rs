@@ -1,6 +1,7 @@
-//! Range selectors and subqueries: for each series and step the samples in `(end - range, end]`.
+//! Slides range windows over the samples of range selectors and subqueries. Each series and step gets the
+//! samples in `(end - range, end]`.
 //!
-//! `anchored` and `smoothed` selectors also see what lies up to one lookback before the range, `smoothed` ones
+//! `anchored` and `smoothed` selectors also see up to one lookback before the range, and `smoothed` selectors
 //! one lookback after it.
 
 use std::sync::Arc;
@@ -22,29 +23,29 @@ use crate::eval::select::{advance, sample_cost, sorted_by_labels};
 use crate::functions::FunctionId;
 use crate::histogram::detect_reset;
 
-/// How many steps and samples are handled before cancellation is looked at again.
+/// The number of steps and samples processed between cancellation checks.
 const WORK_BETWEEN_CHECKS: usize = 1 << 18;
 
 /// The samples that a range function sees at one step. Never empty.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window<'a> {
-    /// Times of the floats.
+    /// The timestamps of the floats.
     pub(crate) timestamps: &'a [i64],
     pub(crate) values: &'a [f64],
-    /// Start timestamps of the floats, or empty if none are known or wanted.
+    /// The start timestamps of the floats; empty if they are unknown or not used.
     pub(crate) starts: &'a [i64],
     pub(crate) histograms: HistogramWindow<'a>,
-    /// What was left out between the floats.
+    /// Information about the samples that were omitted between the floats.
     pub(crate) left_out: LeftOutWindow<'a>,
-    /// Whether any float of the series, in this window or not, is smaller than the one before.
+    /// Whether any float of the series, in this window or not, is smaller than its predecessor.
     pub(crate) falls: bool,
-    /// The step's own time.
+    /// The evaluation time of the step.
     pub(crate) time: i64,
-    /// Where the range begins, exclusive.
+    /// The start of the range, exclusive.
     pub(crate) start: i64,
-    /// Where the range ends, inclusive.
+    /// The end of the range, inclusive.
     pub(crate) end: i64,
-    /// The range as the query has it, if this is a wider one whose result must be prorated.
+    /// The range that the query requested, if this window is wider and its result must be prorated.
     pub(crate) requested: Option<Requested>,
 }
 
@@ -54,7 +55,7 @@ pub(crate) struct HistogramWindow<'a> {
     pub(crate) timestamps: &'a [i64],
     pub(crate) values: &'a [Arc<Histogram>],
     pub(crate) starts: &'a [i64],
-    /// How many were left out before each; empty of a normal window.
+    /// The number of samples omitted before each histogram; empty for raw data.
     pub(crate) left_out: &'a [u32],
 }
 
@@ -62,12 +63,12 @@ pub(crate) struct HistogramWindow<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WindowSample<'a> {
     pub(crate) timestamp: i64,
-    /// 0 if it is not known.
+    /// The start timestamp; 0 if it is unknown.
     pub(crate) start: i64,
     pub(crate) cell: Cell<'a>,
 }
 
-/// All samples that a range selector or subquery may need, series by series.
+/// The input of a range function: all samples that a range selector or subquery may need, by series.
 pub(crate) struct Ranges {
     series: Vec<RangeSeries>,
     reference: Reference,
@@ -75,12 +76,12 @@ pub(crate) struct Ranges {
     reach: Reach,
     pub(crate) extension: Option<Extension>,
     starts: StartTimestamps,
-    /// Whose argument this is, if that counts samples that were left out.
+    /// The function that consumes this input, if its result depends on omitted samples.
     counted_by: Option<FunctionId>,
     fitting: Fitting,
-    /// Whether the samples were computed and not read.
+    /// Whether the samples are subquery results instead of stored samples.
     is_subquery: bool,
-    /// Holds the samples' place in the budget.
+    /// Keeps the samples reserved in the budget.
     _charge: Charge,
 }
 
@@ -90,9 +91,9 @@ struct RangeSeries {
 }
 
 enum Samples {
-    /// As the source gave them.
+    /// A series in the source's result, unmodified.
     Shared(Arc<[SeriesColumns]>, usize),
-    /// Computed, or cleaned of stale markers.
+    /// A computed series, or a copy with stale markers removed or resets detected.
     Owned(Box<SeriesColumns>),
 }
 
@@ -106,7 +107,7 @@ impl Samples {
 }
 
 impl<'a> Window<'a> {
-    /// Whether it holds floats only, that do not know when their counter began.
+    /// Whether the window has only floats and no start timestamps.
     pub(crate) fn is_plain(&self) -> bool {
         self.histograms.is_empty() && self.starts.is_empty()
     }
@@ -120,7 +121,7 @@ impl<'a> Window<'a> {
         columns
     }
 
-    /// All samples by time.
+    /// Iterates over all samples in time order.
     pub(crate) fn samples(self) -> impl Iterator<Item = WindowSample<'a>> {
         let (mut float, mut histogram) = (0, 0);
         std::iter::from_fn(move || {
@@ -183,14 +184,15 @@ impl<'a> HistogramWindow<'a> {
         self.values.is_empty()
     }
 
-    /// How many there are, those that were left out included.
+    /// The number of histograms, including omitted ones.
     pub(crate) fn count(&self) -> usize {
         thinned::count(self.values.len(), self.left_out)
     }
 }
 
 impl Evaluator<'_> {
-    /// The samples of a range selector or subquery, possibly in parentheses, for a function.
+    /// Loads the samples of a range selector or subquery, possibly in parentheses, as the input of
+    /// `function`.
     pub(crate) fn ranges(
         &self,
         (function, expr): (Option<FunctionId>, &Expr),
@@ -238,7 +240,7 @@ impl Evaluator<'_> {
                 series.push(RangeSeries { name: columns.labels.clone().into(), samples });
             }
         }
-        // The extended forms do not know start timestamps.
+        // `anchored` and `smoothed` selectors do not use start timestamps.
         let starts =
             if extension.is_none() { self.params.start_timestamps } else { StartTimestamps::Ignored };
         let reach = Reach::of(extension, self.params);
@@ -293,7 +295,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// A row as samples.
+/// Converts a row of a block to samples.
 pub(crate) fn samples_of_row(row: Row<'_>, grid: &Grid) -> SeriesColumns {
     let (timestamps, values) = row.floats().map(|(step, value)| (grid.time(step), value)).unzip();
     let mut columns = SeriesColumns { timestamps, values, ..SeriesColumns::default() };
@@ -303,7 +305,7 @@ pub(crate) fn samples_of_row(row: Row<'_>, grid: &Grid) -> SeriesColumns {
     columns
 }
 
-/// The counter-reset hints of histograms do not apply to the steps of a subquery.
+/// Clears the counter reset hints of histograms, because they do not apply to the steps of a subquery.
 fn forget_resets(columns: &mut SeriesColumns) {
     for histogram in &mut columns.histograms.values {
         if matches!(histogram.hint, CounterResetHint::Reset | CounterResetHint::NotReset) {
@@ -313,8 +315,8 @@ fn forget_resets(columns: &mut SeriesColumns) {
     }
 }
 
-/// A series whose histograms say whether there was a counter reset before them, where that can be seen.
-/// Nothing if they say so already.
+/// Returns a copy of the series with unknown counter reset hints resolved by comparing adjacent histograms.
+/// Returns `None` if no hint needs resolving.
 pub(crate) fn with_detected_resets(columns: &SeriesColumns) -> Option<SeriesColumns> {
     let is_unknown = |histogram: &Arc<Histogram>| histogram.hint == CounterResetHint::Unknown;
     if !columns.histograms.values.iter().skip(1).any(is_unknown) {
@@ -325,7 +327,7 @@ pub(crate) fn with_detected_resets(columns: &SeriesColumns) -> Option<SeriesColu
     for index in 1..samples.values.len() {
         let (before, current) = (&samples.values[index - 1], &samples.values[index]);
         let (from, to) = (samples.timestamps[index - 1], samples.timestamps[index]);
-        // A float in between hides the histogram before.
+        // Histograms with a float between them are not compared.
         let floats_until = |time| columns.timestamps.partition_point(|t| *t < time);
         let hidden = floats_until(from) != floats_until(to);
         if is_unknown(current) && !hidden && !before.is_stale() && !current.is_stale() {
@@ -339,12 +341,13 @@ pub(crate) fn with_detected_resets(columns: &SeriesColumns) -> Option<SeriesColu
     Some(detected)
 }
 
-/// Whether there is a stale marker. All values are looked at: several at a time take less than one by one to the first.
+/// Whether any value is a stale marker. It does not stop at the first match, because a vectorised scan of all
+/// values is faster.
 pub(crate) fn any_stale(values: &[f64]) -> bool {
     values.iter().fold(false, |any, value| any | is_stale_nan(*value))
 }
 
-/// Whether a value is smaller than the one before it; as with [`any_stale`].
+/// Whether any value is smaller than its predecessor. Like [`any_stale`], it scans all values.
 pub(crate) fn falls(values: &[f64]) -> bool {
     values.windows(2).fold(false, |falls, pair| falls | (pair[1] < pair[0]))
 }
@@ -383,7 +386,7 @@ pub(crate) fn without_stale_markers(columns: &SeriesColumns) -> SeriesColumns {
     }
 }
 
-/// A part of a column of times that only ever moves forward.
+/// An index range into a column of timestamps that only moves forward.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Slider {
     pub(crate) first: usize,
@@ -391,7 +394,7 @@ pub(crate) struct Slider {
 }
 
 impl Slider {
-    /// Moves to the times in `(after, until]`.
+    /// Advances to the timestamps in `(after, until]`.
     pub(crate) fn slide(&mut self, timestamps: &[i64], after: i64, until: i64) {
         self.first += advance(&timestamps[self.first..], after);
         self.past = self.past.max(self.first);
@@ -399,13 +402,13 @@ impl Slider {
     }
 
     fn of<T>(self, column: &[T]) -> &[T] {
-        // Columns of start timestamps are empty if none is known.
+        // The start timestamp columns are empty if none is known.
         column.get(self.first..self.past).unwrap_or_default()
     }
 }
 
 impl Ranges {
-    /// Calls `visit` for every window that has samples, series after series, steps ascending.
+    /// Calls `visit` for every non-empty window, series by series, with ascending steps.
     pub(crate) fn for_each_window(
         &self,
         evaluator: &Evaluator<'_>,
@@ -423,7 +426,7 @@ impl Ranges {
         Ok(())
     }
 
-    /// The start and the end of a step's window.
+    /// The start and end of a step's window, and the requested range if the result must be prorated.
     fn window_at(&self, time: i64, fitting: Fitting) -> ((i64, i64), Option<Requested>) {
         let end = if fitting == Fitting::Shifted {
             self.reference.at(time)
@@ -441,7 +444,7 @@ impl Ranges {
         }
     }
 
-    /// The function's value of a window. `compute` is the function for raw samples.
+    /// Computes the function's value for a window. `compute` is the implementation for raw samples.
     fn value(
         &self,
         window: Window<'_>,
@@ -461,7 +464,7 @@ impl Ranges {
         }
     }
 
-    /// Slides the window along one series, and counts what it sees.
+    /// Slides the window along one series, and counts its samples.
     fn slide<'s>(
         &self,
         series: &'s RangeSeries,
@@ -481,7 +484,8 @@ impl Ranges {
         let (mut floats, mut hists) = (Slider::default(), Slider::default());
         let costs = running_costs(histograms);
         let newly_read = if self.is_subquery { 0 } else { usize::MAX };
-        // One series of many steps and long windows can be most of a query's work.
+        // Check for cancellation inside the loop, because one series with many steps and long windows can
+        // dominate a query.
         let mut work = 0;
         for (step, time) in grid.times().enumerate() {
             work += 1 + (floats.past - floats.first) + (hists.past - hists.first);
@@ -528,8 +532,8 @@ impl Ranges {
         Ok(())
     }
 
-    /// Computes one value per window, on several cores if that is worth it. Series without any value are left
-    /// out. Names stay as they are. Annotations go to the evaluator that `compute` gets.
+    /// Computes one value per window, in parallel if the input is large enough. Series without any value are
+    /// dropped, and labels are unchanged. `compute` must add annotations to the evaluator that it receives.
     pub(crate) fn map_windows(
         &self,
         evaluator: &Evaluator<'_>,
@@ -541,8 +545,8 @@ impl Ranges {
         })
     }
 
-    /// [`Ranges::map_windows`] with a state that `compute` may keep from window to window; results must not
-    /// depend on it.
+    /// Like [`RangeInput::map_windows`], with a cache that `compute` may keep between windows. Results must
+    /// not depend on the cache.
     pub(crate) fn map_windows_with<S: Default>(
         &self,
         evaluator: &Evaluator<'_>,
@@ -555,7 +559,7 @@ impl Ranges {
         })
     }
 
-    /// [`Ranges::map_windows`] of which `fold` computes what it can: windows of floats only, several at a time.
+    /// Like [`RangeInput::map_windows`], but windows of raw floats are computed by `fold`, several at a time.
     pub(crate) fn fold_windows(
         &self,
         evaluator: &Evaluator<'_>,
@@ -568,7 +572,8 @@ impl Ranges {
         })
     }
 
-    /// Gives parts of the series to `map`, at the same time where that is worth it, and puts the blocks together.
+    /// Splits the series into partitions, calls `map` on each, in parallel if worthwhile, and concatenates
+    /// the blocks.
     fn map_parts(
         &self,
         evaluator: &Evaluator<'_>,
@@ -590,7 +595,7 @@ impl Ranges {
         Ok(all)
     }
 
-    /// [`Ranges::map_windows`] series after series, for what keeps something in mind.
+    /// A sequential [`RangeInput::map_windows`], for a `compute` that mutates state.
     pub(crate) fn map_windows_in_order(
         &self,
         evaluator: &Evaluator<'_>,
@@ -600,14 +605,14 @@ impl Ranges {
         map_series(self, &self.series, (evaluator, grid), compute)
     }
 
-    /// Samples and steps of all series, roughly.
+    /// Estimates the work as the total number of samples and steps.
     fn work(&self, grid: &Grid) -> usize {
         let samples: usize = self.series.iter().map(|series| series.samples.columns().weight()).sum();
         samples.saturating_add(self.series.len().saturating_mul(grid.count))
     }
 }
 
-/// Computes one value per window of some series.
+/// Computes one value per window for the given series.
 fn map_series(
     ranges: &Ranges,
     series: &[RangeSeries],
@@ -634,17 +639,17 @@ fn map_series(
     Ok(block)
 }
 
-/// Windows of floats that a [`Fold`] takes at a time.
+/// The number of windows that a [`Fold`] processes at once.
 pub(crate) const LANES: usize = 4;
 
-/// Computes one number of the floats of each of several windows, and of one.
+/// Reduces the floats of a window to one number, either for [`LANES`] windows at once or for a single window.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fold {
     pub(crate) several: fn([&[f64]; LANES]) -> [f64; LANES],
     pub(crate) one: fn(&[f64]) -> f64,
 }
 
-/// As [`map_series`]; windows of floats wait until there are enough for the fold.
+/// Like [`map_series`], but collects float windows into batches for the fold.
 fn fold_series(
     ranges: &Ranges,
     series: &[RangeSeries],
@@ -689,7 +694,7 @@ fn fold_series(
     Ok(block)
 }
 
-/// The cost of all histograms before each one, for the budget; empty if there are none.
+/// The prefix sums of the histograms' budget costs; empty if there are no histograms.
 fn running_costs(histograms: &HistogramColumns) -> Vec<usize> {
     if histograms.values.is_empty() {
         return Vec::new();

@@ -1,10 +1,10 @@
-//! Binary operations between vectors: matches their series, and implements the set operators.
+//! Evaluates binary operations between vectors, including vector matching and the set operators.
 //!
-//! A series' signature (the labels that matching looks at) does not depend on the step, so series are
-//! grouped once; within a group each step is decided on its own, because different series
-//! may stand for the same signature at different times.
+//! A series' signature (the labels used for matching) does not depend on the step, so series are grouped
+//! once. Within a group, each step is matched separately, because different series may have the same
+//! signature at different times.
 //!
-//! Source: `VectorBinop`, `VectorAnd`, `VectorOr`, `VectorUnless`, `resultMetric` of `engine.go`.
+//! Source: `VectorBinop`, `VectorAnd`, `VectorOr`, `VectorUnless` and `resultMetric` in `engine.go`.
 
 use std::collections::HashMap;
 
@@ -21,12 +21,12 @@ use crate::eval::engine::Evaluator;
 use crate::go_text::quote;
 use crate::span::Span;
 
-/// The series of both sides that have one signature, as indexes.
+/// The indexes of the series on both sides that share one signature.
 #[derive(Default)]
 struct Partners {
-    /// The side that may have many.
+    /// The series of the "many" side.
     many: Vec<usize>,
-    /// The side that has one at each step.
+    /// The series of the "one" side. At most one may be present at each step.
     one: Vec<usize>,
 }
 
@@ -45,7 +45,8 @@ impl Evaluator<'_> {
         }
     }
 
-    /// `and` and `unless`: the left side where the right side has the signature, or has it not.
+    /// Evaluates `and` and `unless`: keeps the left samples whose signature is present, or absent, on the
+    /// right.
     fn intersect(&self, binary: &Binary, left: &Block, right: &Block) -> Result<Block, EvalError> {
         let signatures = presence_by_signature(right, &binary.matching);
         let wanted = binary.op == BinaryOp::And;
@@ -68,7 +69,7 @@ impl Evaluator<'_> {
         Ok(result)
     }
 
-    /// `or`: the left side, and the right side where the left has not the signature.
+    /// Evaluates `or`: all left samples, plus the right samples whose signature is absent on the left.
     fn unite(&self, matching: &VectorMatching, left: &Block, right: &Block) -> Result<Block, EvalError> {
         let signatures = presence_by_signature(left, matching);
         let mut result = left.like();
@@ -86,7 +87,7 @@ impl Evaluator<'_> {
         merge_duplicates(result, Duplicates::MergeDisjoint)
     }
 
-    /// Arithmetic, comparison and trimming: each series with its partner.
+    /// Evaluates arithmetic, comparison and trim operators on each pair of matching series.
     fn pair(
         &self,
         binary: &Binary,
@@ -98,7 +99,7 @@ impl Evaluator<'_> {
         let (many, one) = if swapped { (right, left) } else { (left, right) };
         let fill = binary.matching.fill;
         let fills = fill.left.is_some() || fill.right.is_some();
-        // Where one side is empty, nothing matches and nothing is looked at, unless values are filled in.
+        // Steps at which one side is empty are skipped, unless fill values are given.
         let looked_at = (0..grid.count).filter(|step| {
             let (many, one) = (many.any_at(*step), one.any_at(*step));
             (many && one) || (fills && (many || one))
@@ -117,7 +118,7 @@ impl Evaluator<'_> {
             self.check_cancelled()?;
             pairing.add(&signature, &partners)?;
         }
-        // Of each step only the last remark counts.
+        // Only the last annotation of each step is reported.
         for (_, remark) in pairing.remarks.into_values() {
             remark.add_to(&mut self.annotations(), binary.op, span);
         }
@@ -125,30 +126,31 @@ impl Evaluator<'_> {
     }
 }
 
-/// The work on one operation.
+/// The state of one vector-to-vector operation.
 struct Pairing<'a> {
     binary: &'a Binary,
     many: &'a Block,
     one: &'a Block,
-    /// Whether the many side is the right one.
+    /// Whether the "many" side is the right operand.
     swapped: bool,
     delays_name_removal: bool,
-    /// The steps that are looked at.
+    /// The steps that are evaluated.
     steps: Vec<usize>,
     result: BlockBuilder,
-    /// The last remark of each step, and the place of the series that it is about.
+    /// The last annotation of each step, with the position of the series that caused it.
     remarks: HashMap<usize, (usize, ElementRemark)>,
 }
 
-/// A series of both sides; a side without one is filled.
+/// The indexes of a series on the "many" and the "one" side. `None` means that the side uses its fill value.
 type Pair = (Option<usize>, Option<usize>);
 
 impl Pairing<'_> {
     fn add(&mut self, signature: &Labels, partners: &Partners) -> Result<(), EvalError> {
         let mut rows = HashMap::new();
-        // Results of one step, to find two of the many side that would be the same.
+        // The result rows used at the current step, to detect duplicates on the "many" side.
         let mut used = Vec::new();
-        // Like Prometheus, `fill_left` and `fill_right` mean the sides after `group_right` has swapped them.
+        // As in Prometheus, `fill_left` and `fill_right` refer to the sides after `group_right` has swapped
+        // them.
         let fill = self.binary.matching.fill;
         for at in 0..self.steps.len() {
             let step = self.steps[at];
@@ -168,7 +170,7 @@ impl Pairing<'_> {
         Ok(())
     }
 
-    /// The series of the one side that is present at `step`; two of them are an error.
+    /// Returns the series of the "one" side that is present at `step`. Fails if there are two.
     fn only_one(
         &self,
         signature: &Labels,
@@ -241,7 +243,7 @@ impl Pairing<'_> {
                 row
             }
         };
-        // Also what a comparison then filters out has to be unique.
+        // Matches must be unique even if a comparison then filters them out.
         self.check_unique(row, used)?;
         used.push(row);
         match self.binary.return_bool {
@@ -269,8 +271,8 @@ impl Pairing<'_> {
     }
 }
 
-/// The labels of a result. Arithmetic makes a new metric: its name goes at once, even where names are
-/// otherwise removed in the end.
+/// Computes the labels of a result. Arithmetic drops the metric name immediately, even with delayed name
+/// removal.
 fn result_labels(many: &Labels, one: &Labels, matching: &VectorMatching, arithmetic: bool) -> Labels {
     let mut labels = if arithmetic { without_metadata(many) } else { many.clone() };
     let is_listed = |name: &str| matching.labels.iter().any(|label| label == name);
@@ -287,7 +289,7 @@ fn result_labels(many: &Labels, one: &Labels, matching: &VectorMatching, arithme
     builder.build()
 }
 
-/// The labels that matching looks at.
+/// The labels that are used for matching.
 fn signature(labels: &Labels, matching: &VectorMatching) -> Labels {
     let is_listed = |name: &str| matching.labels.iter().any(|label| label == name);
     if matching.on {
@@ -297,7 +299,7 @@ fn signature(labels: &Labels, matching: &VectorMatching) -> Labels {
     }
 }
 
-/// At which steps each signature is there.
+/// For each signature, the steps at which it is present.
 fn presence_by_signature(block: &Block, matching: &VectorMatching) -> HashMap<Labels, Vec<bool>> {
     let mut signatures: HashMap<Labels, Vec<bool>> = HashMap::new();
     for (name, row) in block.rows() {
@@ -308,7 +310,7 @@ fn presence_by_signature(block: &Block, matching: &VectorMatching) -> HashMap<La
     signatures
 }
 
-/// Groups of both sides, in the order in which their first series of the many side appear.
+/// Groups the series of both sides by signature, in order of first appearance on the "many" side.
 fn group_partners(many: &Block, one: &Block, matching: &VectorMatching) -> Vec<(Labels, Partners)> {
     let mut index_of: HashMap<Labels, usize> = HashMap::new();
     let mut groups: Vec<(Labels, Partners)> = Vec::new();
@@ -330,7 +332,7 @@ fn group_partners(many: &Block, one: &Block, matching: &VectorMatching) -> Vec<(
     groups
 }
 
-/// A label set as Go's `labels.String` writes it: the name is a label like the others.
+/// Formats labels like Go's `labels.String`, with the metric name as an ordinary label.
 pub(in crate::eval) fn describe(labels: &Labels) -> String {
     let pairs: Vec<String> =
         labels.iter().map(|(name, value)| format!("{name}={}", quote(value.as_bytes()))).collect();

@@ -1,11 +1,11 @@
-//! Dates of timestamps, in UTC and the proleptic Gregorian calendar.
+//! Date and time functions, in UTC and the proleptic Gregorian calendar.
 
 use crate::functions::FunctionId;
 use crate::go_text::{to_float, to_integer};
 
 const SECONDS_PER_DAY: i64 = 86_400;
 
-/// A moment, taken apart.
+/// The calendar components of a timestamp.
 struct Date {
     year: i64,
     /// 1 to 12.
@@ -16,7 +16,7 @@ struct Date {
     second_of_day: i64,
 }
 
-/// Takes seconds since the epoch apart. By Howard Hinnant's `civil_from_days`.
+/// Converts Unix seconds to a date, using Howard Hinnant's `civil_from_days`.
 fn date(seconds: i64) -> Date {
     let days = seconds.div_euclid(SECONDS_PER_DAY);
     // Years start in March here, so that the leap day is the last of its year.
@@ -45,7 +45,8 @@ fn days_in_month(year: i64, month: i64) -> i64 {
     }
 }
 
-/// The part of a date that a function asks for, of seconds since the epoch (cut to whole ones).
+/// Computes the date function `id` for Unix seconds, which are truncated to an integer. Returns `None` if
+/// `id` is not a date function.
 pub(crate) fn date_part(id: FunctionId, seconds: f64) -> Option<f64> {
     let date = date(to_integer(seconds));
     let part = match id {
@@ -66,7 +67,7 @@ pub(crate) fn date_part(id: FunctionId, seconds: f64) -> Option<f64> {
     Some(to_float(part))
 }
 
-/// A timestamp as Go's `time.RFC3339` in UTC, without the fraction.
+/// Formats a timestamp like Go's `time.RFC3339`, in UTC and without fractional seconds.
 pub(crate) fn format_rfc3339(milliseconds: i64) -> String {
     let date = date(milliseconds.div_euclid(1000));
     let (hour, minute, second) =

@@ -1,8 +1,9 @@
-//! `anchored` and `smoothed` ranges: `rate`, `increase` and `delta` from edge to edge, without extrapolation.
+//! `rate`, `increase` and `delta` over `anchored` and `smoothed` ranges, computed from edge to edge without
+//! extrapolation.
 //!
-//! Anchored, the left edge has the value of the last sample before the range, the right edge that of the last
-//! sample in it. Smoothed, both are interpolated. Source: `extendedRate`, `extendedHistogramRate` and
-//! `extendFloats` of Prometheus's engine.
+//! In an anchored range, the left edge takes the value of the last sample before the range, and the right
+//! edge that of the last sample in it. In a smoothed range, both edges are interpolated. Source:
+//! `extendedRate`, `extendedHistogramRate` and `extendFloats` in Prometheus's engine.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::eval::functions::smoothed::{Kind, interpolate, interpolate_histograms
 use crate::go_text::to_float;
 use crate::histogram::{HistogramSum, detect_reset, divided};
 
-/// The samples that the edges are made of, as indexes.
+/// The indexes of the outermost samples that determine the edge values.
 #[derive(Clone, Copy, Debug)]
 struct Edges {
     first: usize,
@@ -26,7 +27,8 @@ struct Edges {
 }
 
 impl Edges {
-    /// Nothing if no sample lies in the range, or a smoothed range has nothing at its right edge.
+    /// Returns `None` if no sample is after the start of the range, or if a smoothed range has samples only
+    /// after its end.
     fn of(timestamps: &[i64], window: Window<'_>, extension: Extension) -> Option<Self> {
         let end = timestamps.len().checked_sub(1)?;
         let first = timestamps[..end].partition_point(|t| *t <= window.start).saturating_sub(1);
@@ -40,7 +42,7 @@ impl Edges {
     }
 }
 
-/// The change over an extended window.
+/// Computes the change over an extended window.
 pub(crate) fn extended_change(
     window: Window<'_>,
     extension: Extension,
@@ -169,7 +171,7 @@ fn histogram_change(
     Some(gauge(sum))
 }
 
-/// Adds the histograms before each reset between the edges.
+/// Corrects for counter resets by adding the histogram before each reset between the edges.
 fn add_what_resets_took(
     sum: &mut HistogramSum,
     window: Window<'_>,
@@ -186,15 +188,15 @@ fn add_what_resets_took(
         && times[first] < window.start
         && detect_reset(&values[first + 1], &values[first])
     {
-        // The interpolated left edge lies behind this reset already.
+        // The interpolated left edge already accounts for this reset.
         before = &values[first + 1];
         next += 1;
     }
     if next > last {
-        // Both edges were made of the same two samples, or of one.
+        // Both edges were derived from the same one or two samples.
         return Some(());
     }
-    // The right edge stands for the last sample.
+    // The right edge replaces the last sample.
     for current in values[next..last].iter().map(|value| &**value).chain([right]) {
         if detect_reset(current, before) {
             remarks.add(sum, before)?;
@@ -204,7 +206,8 @@ fn add_what_resets_took(
     Some(())
 }
 
-/// The samples of an extended range selector that no function looks at: its edges and what lies between them.
+/// The result of an extended range selector that is not a function argument: both edges and the samples
+/// between them.
 pub(crate) fn extended_samples(
     window: Window<'_>,
     extension: Extension,

@@ -12,48 +12,50 @@ use crate::eval::functions::start_timestamps::{started_between, starts_overlap};
 use crate::go_text::{count_to_float, to_float};
 use crate::histogram::{HistogramSum, multiplied};
 
-/// What is wanted of the change.
+/// The function to compute: `rate`, `increase` or `delta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CounterChange {
-    /// Of a counter, per second.
+    /// The per-second increase of a counter.
     Rate,
-    /// Of a counter.
+    /// The increase of a counter.
     Increase,
-    /// Of a gauge.
+    /// The difference of a gauge.
     Delta,
 }
 
 impl CounterChange {
-    /// Whether the samples count something.
+    /// Whether the function treats its input as a counter.
     pub(crate) fn is_of_counter(self) -> bool {
         self != CounterChange::Delta
     }
 }
 
-/// How the samples lay in the window before: with regular scrapes and steps, often as in the next one.
+/// Caches the timing of the previous window. With regular scrapes and steps, the next window often has the
+/// same timing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentTiming(Option<Recent>);
 
 #[derive(Clone, Debug)]
 struct Recent {
     samples: usize,
-    /// Milliseconds from the window's start to the first sample, from there to the last one, from there to the end.
+    /// Milliseconds from the window's start to the first sample, from the first to the last sample, and from
+    /// the last sample to the end.
     gaps: [i64; 3],
     timing: PlainTiming,
 }
 
-/// How the samples of a window lie in it, if they do not know when their counter began.
+/// The precomputed extrapolation for a window whose samples have no start timestamps.
 #[derive(Clone, Debug)]
 pub(crate) struct PlainTiming {
     timing: Timing,
     factor: f64,
-    /// Whether the extrapolation on the left is no longer than what the samples cover.
+    /// Whether the extrapolation to the left is no longer than the sampled interval.
     short_start: bool,
 }
 
 impl PlainTiming {
-    /// Of so many samples at these times, some of which may be left out, in a window from `start`, exclusive, to `end`. Nothing of
-    /// less than two samples.
+    /// Computes the timing of `samples` samples, some of which may be omitted from `timestamps`, in the
+    /// window `(start, end]`. Returns `None` for fewer than two samples.
     pub(crate) fn of(
         (timestamps, samples): (&[i64], usize),
         (start, end): (i64, i64),
@@ -64,8 +66,8 @@ impl PlainTiming {
         Some(Self { timing, factor, short_start })
     }
 
-    /// What [`extrapolated_change`] makes of these values, with fewer divisions. `falls`: whether one of them may be
-    /// smaller than the one before.
+    /// Computes the same result as [`extrapolated_change`], with fewer divisions. `has_decrease` says whether
+    /// a value may be smaller than its predecessor.
     #[inline]
     pub(crate) fn change(&self, values: &[f64], falls: bool) -> Option<f64> {
         let ([first, ..], [.., last]) = (values, values) else {
@@ -79,10 +81,11 @@ impl PlainTiming {
         Some(self.extrapolate(*first, result))
     }
 
-    /// Extrapolates the change of a window whose first value this is.
+    /// Extrapolates the change `result` of a window whose first value is `first`.
     #[inline]
     pub(crate) fn extrapolate(&self, first: f64, result: f64) -> f64 {
-        // A counter that began at least as high as it rose was at zero before all that is extrapolated.
+        // If the first value is at least the increase, the counter's zero point lies before the extrapolated
+        // interval.
         let far_from_zero = self.short_start && first >= result;
         if result > 0.0 && first >= 0.0 && !far_from_zero {
             let mut timing = self.timing.clone();
@@ -94,7 +97,8 @@ impl PlainTiming {
 }
 
 impl RecentTiming {
-    /// The timing of a window whose samples do not know when their counter began. Some of them may be left out.
+    /// Returns the timing of a window without start timestamps, from the cache if possible. `samples`
+    /// includes omitted samples.
     pub(crate) fn of(
         &mut self,
         (timestamps, samples): (&[i64], usize),
@@ -114,7 +118,8 @@ impl RecentTiming {
     }
 }
 
-/// The change over a window. It takes two samples, or one whose counter began inside of the window.
+/// Computes the extrapolated change over a window. It needs two samples, or one whose start timestamp is
+/// inside the window.
 pub(crate) fn extrapolated_change(
     window: Window<'_>,
     change: CounterChange,
@@ -155,8 +160,8 @@ pub(crate) fn extrapolated_change(
     Some(SampleValue::Histogram(Arc::new(multiplied(result, timing.factor()))))
 }
 
-/// What [`extrapolated_change`] makes of floats that do not know when their counter began, with fewer divisions, and
-/// nothing to say.
+/// Fast path of [`extrapolated_change`] for floats without start timestamps. It needs fewer divisions and
+/// emits no annotations.
 pub(crate) fn plain_change(
     window: Window<'_>,
     change: CounterChange,
@@ -167,7 +172,7 @@ pub(crate) fn plain_change(
         .change(window.values, window.falls)
 }
 
-/// The change of a window of floats, and the factor that extrapolates it.
+/// Returns the change over a window of floats, and its extrapolation factor.
 fn float_change(window: Window<'_>, change: CounterChange, overlap: impl FnOnce()) -> Option<(f64, f64)> {
     let mut timing = Timing::of(
         (window.timestamps, window.timestamps.len()),
@@ -195,7 +200,7 @@ fn float_change(window: Window<'_>, change: CounterChange, overlap: impl FnOnce(
     Some((result, timing.factor()))
 }
 
-/// What resets took from a counter whose samples may know when it began.
+/// The total correction for the resets of a counter whose samples may have start timestamps.
 fn resets_with_starts(window: Window<'_>, overlap: impl FnOnce()) -> f64 {
     let mut lost = 0.0;
     let mut overlap = Some(overlap);
@@ -213,20 +218,20 @@ fn resets_with_starts(window: Window<'_>, overlap: impl FnOnce()) -> f64 {
     lost
 }
 
-/// How the samples lie in their window; all in seconds.
+/// The position of the samples within their window. All durations are in seconds.
 #[derive(Clone, Debug)]
 struct Timing {
     sampled: f64,
     to_start: f64,
     to_end: f64,
-    /// Whether the counter is known to have begun, at zero, inside of the window.
+    /// Whether the counter is known to have started from zero inside the window.
     from_start: bool,
     change: CounterChange,
     range: f64,
 }
 
 impl Timing {
-    /// Nothing if there is only one sample and its counter did not begin inside of the window.
+    /// Returns `None` if there is only one sample and its counter did not start inside the window.
     fn of(
         (timestamps, samples): (&[i64], usize),
         starts: &[i64],
@@ -242,7 +247,7 @@ impl Timing {
         }
         let gaps = count_to_float(samples - 1);
         let average_gap = if gaps > 0.0 { seconds(last - first) / gaps } else { 0.0 };
-        // Beyond this gap a series is taken to begin or end inside of the window.
+        // A larger gap means that the series starts or ends inside the window.
         let reach = |gap: f64| if gap >= average_gap * 1.1 { average_gap / 2.0 } else { gap };
         Some(Self {
             sampled: seconds(last - if from_start { start } else { first }),
@@ -254,8 +259,8 @@ impl Timing {
         })
     }
 
-    /// A counter cannot have been below zero: it gets there at `share` of the sampled time before the first
-    /// sample.
+    /// Limits the extrapolation so that a counter does not go below zero. Its zero point is `share` times the
+    /// sampled interval before the first sample.
     fn limit_to_zero(&mut self, share: f64) {
         if self.change.is_of_counter() && !self.from_start {
             let to_zero = self.sampled * share;
@@ -306,7 +311,7 @@ mod tests {
         let (times, values) = ([10_000, 20_000, 30_000], [0.0, 10.0, 20.0]);
         let increase = |start, end| change_of(window(&times, &values, start, end), CounterChange::Increase);
         assert_eq!(increase(10_000, 30_000), Some(20.0));
-        // The counter was zero at its first sample: nothing is added on the left.
+        // The counter was zero at its first sample, so there is no extrapolation to the left.
         assert_eq!(increase(5_000, 35_000), Some(25.0));
         assert_eq!(change_of(window(&[1], &[1.0], 0, 2), CounterChange::Rate), None);
     }

@@ -1,7 +1,8 @@
-//! `histogram_quantile`, `histogram_quantiles` and `histogram_fraction`, on native histograms and on classic
-//! ones: series with an `le` label.
+//! `histogram_quantile`, `histogram_quantiles` and `histogram_fraction`, for native histograms and for
+//! classic histograms (series with an `le` label).
 //!
-//! Source: `BucketQuantile` and `BucketFraction` of Prometheus's `quantile.go`, `resetHistograms` of `engine.go`.
+//! Source: `BucketQuantile` and `BucketFraction` in Prometheus's `quantile.go`, and `resetHistograms` in
+//! `engine.go`.
 
 use std::collections::HashMap;
 
@@ -23,7 +24,7 @@ use crate::histogram::{histogram_fraction, histogram_quantile};
 use crate::span::Span;
 
 const BUCKET_LABEL: &str = "le";
-/// Relative differences below this come from scraping and adding, not from data.
+/// Relative differences below this are treated as floating-point noise from scraping and summation.
 const SMALL_DELTA: f64 = 1e-12;
 
 /// A cumulative bucket.
@@ -33,19 +34,19 @@ struct Bucket {
     count: f64,
 }
 
-/// The series that make one histogram: buckets of a classic one, or a native one. At one step there may be
-/// only one kind.
+/// The series that form one histogram: classic buckets or a native histogram. Only one kind may be present at
+/// each step.
 struct HistogramSeries {
     name: SeriesName,
-    /// Upper bound and index of the bucket series.
+    /// The upper bound and row index of each bucket series.
     buckets: Vec<(f64, usize)>,
-    /// Index of the series of native histograms.
+    /// The row index of the native histogram series.
     native: Option<usize>,
 }
 
 /// A histogram at one step.
 enum HistogramInput<'a> {
-    /// The buckets may be changed.
+    /// Classic buckets, which the function may modify.
     Classic(&'a mut Vec<Bucket>),
     Native(&'a Histogram),
 }
@@ -61,7 +62,7 @@ impl Evaluator<'_> {
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
 
-    /// Several quantiles at once, told apart by a label.
+    /// Computes several quantiles at once, distinguished by a label.
     pub(crate) fn histogram_quantiles(&self, args: &[Expr], grid: &Grid) -> Result<Block, EvalError> {
         let label = self.label_names(&args[1..2], grid)?.remove(0);
         let mut phis = Vec::new();
@@ -132,7 +133,7 @@ impl Evaluator<'_> {
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
 
-    /// Computes one value for each histogram and step. Names stay as they are.
+    /// Computes one value for each histogram and step. Metric names are not dropped here.
     fn map_histograms(
         &self,
         input: &Block,
@@ -169,7 +170,7 @@ impl Evaluator<'_> {
         Ok(block)
     }
 
-    /// The histograms among the series; warns of series of floats that are no bucket.
+    /// Groups the input series into histograms. Warns about float series without a valid `le` label.
     fn histogram_series(&self, input: &Block, span: Span) -> Vec<HistogramSeries> {
         let mut index_of: HashMap<Labels, usize> = HashMap::new();
         let mut histograms: Vec<HistogramSeries> = Vec::new();
@@ -208,14 +209,15 @@ impl Evaluator<'_> {
         histograms
     }
 
-    /// Annotations that name the metric only if names are removed in the end; otherwise the name is already gone.
+    /// Returns an annotator for a histogram. It names the metric only with delayed name removal, because
+    /// otherwise the name is already dropped.
     fn remarks_on_histogram<'a>(&'a self, name: &'a SeriesName, span: Span) -> Remarks<'a> {
         let metric = if self.delays_name_removal() { metric_name(name) } else { "" };
         Remarks { evaluator: self, metric, span }
     }
 }
 
-/// Joins buckets with equal bounds. They must be sorted by bound.
+/// Merges buckets with equal bounds. The buckets must be sorted by bound.
 fn coalesce(buckets: &mut Vec<Bucket>) {
     buckets.dedup_by(|next, kept| {
         let same = next.upper == kept.upper;
@@ -226,12 +228,13 @@ fn coalesce(buckets: &mut Vec<Bucket>) {
     });
 }
 
-/// Whether the sorted buckets end at +Inf, as those of a whole histogram do.
+/// Whether the sorted buckets end with `+Inf`, as a complete histogram must.
 fn is_complete(buckets: &[Bucket]) -> bool {
     buckets.last().is_some_and(|last| last.upper == f64::INFINITY)
 }
 
-/// The `phi`-quantile, by linear interpolation within its bucket. Says if counts had to be repaired.
+/// Computes the `phi`-quantile by linear interpolation within its bucket. Also reports any monotonicity
+/// repair.
 fn bucket_quantile(phi: f64, buckets: &mut Vec<Bucket>) -> (f64, Option<MonotonicityRepair>) {
     if phi.is_nan() {
         return (f64::NAN, None);
@@ -258,7 +261,7 @@ fn monotonic_quantile(phi: f64, buckets: &[Bucket]) -> f64 {
         return f64::NAN;
     };
     let mut rank = phi * total;
-    // A count that is NaN reaches no rank.
+    // A NaN count never reaches the rank.
     let at = finite.partition_point(|bucket| bucket.count < rank || bucket.count.is_nan() || rank.is_nan());
     let Some(bucket) = finite.get(at) else {
         return highest.upper;
@@ -276,7 +279,7 @@ fn monotonic_quantile(phi: f64, buckets: &[Bucket]) -> f64 {
     lower + (bucket.upper - lower) * (rank / count)
 }
 
-/// Makes cumulative counts never decrease. Says what was changed, if it was more than noise.
+/// Makes the cumulative counts monotonic. Reports the corrections that exceed floating-point noise.
 fn make_monotonic(buckets: &mut [Bucket]) -> Option<MonotonicityRepair> {
     let mut repair: Option<MonotonicityRepair> = None;
     let mut before = buckets[0].count;
@@ -305,7 +308,7 @@ fn make_monotonic(buckets: &mut [Bucket]) -> Option<MonotonicityRepair> {
     repair
 }
 
-/// The share of observations between `lower` and `upper`.
+/// The fraction of observations between `lower` and `upper`.
 fn bucket_fraction(lower: f64, upper: f64, buckets: &mut Vec<Bucket>) -> f64 {
     if !is_complete(buckets) {
         return f64::NAN;
@@ -321,7 +324,7 @@ fn bucket_fraction(lower: f64, upper: f64, buckets: &mut Vec<Bucket>) -> f64 {
     (rank_of(upper, buckets, total) - rank_of(lower, buckets, total)) / total
 }
 
-/// How many observations are below `bound`, by linear interpolation within its bucket.
+/// The number of observations below `bound`, by linear interpolation within its bucket.
 fn rank_of(bound: f64, buckets: &[Bucket], total: f64) -> f64 {
     let mut rank = 0.0;
     for (i, bucket) in buckets.iter().enumerate() {
@@ -336,7 +339,8 @@ fn rank_of(bound: f64, buckets: &[Bucket], total: f64) -> f64 {
         if bucket.upper > bound {
             let share = match (bucket_lower.is_finite(), bucket.upper.is_finite()) {
                 (true, true) => (bound - bucket_lower) / (bucket.upper - bucket_lower),
-                // Within an infinite bucket nothing is known: all of it lies at its infinite end.
+                // An infinite bucket cannot be interpolated, so all its observations are placed at its
+                // infinite end.
                 (false, _) => 1.0,
                 (true, false) => 0.0,
             };

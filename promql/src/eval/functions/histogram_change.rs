@@ -1,6 +1,6 @@
-//! The change of native histograms over a window, and between its last two samples.
+//! Computes the change of native histograms over a window, and of any series between its last two samples.
 //!
-//! Source: `histogramRate` and `instantValue` of Prometheus's `functions.go`.
+//! Source: `histogramRate` and `instantValue` in Prometheus's `functions.go`.
 
 use std::sync::Arc;
 
@@ -15,12 +15,13 @@ use crate::eval::functions::start_timestamps::{started_between, starts_overlap};
 use crate::go_text::to_float;
 use crate::histogram::{HistogramSum, detect_reset, divided, with_schema};
 
-/// Whether the sample says that it is a gauge.
+/// Whether the histogram's hint marks it as a gauge.
 pub(crate) fn is_gauge(histogram: &Histogram) -> bool {
     histogram.hint == CounterResetHint::Gauge
 }
 
-/// The sum as a gauge without empty buckets: what functions of changes answer.
+/// Finishes a sum as a gauge histogram without empty buckets, which is the result type of `rate` and similar
+/// functions.
 pub(crate) fn gauge(sum: HistogramSum) -> Histogram {
     let mut result = sum.finish();
     result.hint = CounterResetHint::Gauge;
@@ -28,7 +29,8 @@ pub(crate) fn gauge(sum: HistogramSum) -> Histogram {
     result
 }
 
-/// The change from the first to the last of at least two histograms, with resets undone if they count.
+/// Computes the change from the first to the last of two or more histograms, correcting for resets if the
+/// function is a counter function.
 pub(crate) fn histogram_change(
     window: HistogramWindow<'_>,
     change: CounterChange,
@@ -44,7 +46,7 @@ pub(crate) fn histogram_change(
     let empty;
     let mut before: &Histogram = first;
     if counter && reset_at(1, before) {
-        // The layout of what came before the reset does not matter.
+        // The bucket layout before the reset is irrelevant.
         let second = &window.values[1];
         let custom_values = Arc::clone(&second.custom_values);
         empty = Histogram { schema: second.schema, custom_values, ..Histogram::default() };
@@ -86,16 +88,17 @@ pub(crate) fn histogram_change(
     Some(gauge(sum))
 }
 
-/// What `irate` and `idelta` differ in.
+/// The function to compute: `irate` or `idelta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InstantChange {
-    /// `irate`: of a counter, per second.
+    /// `irate`: the per-second increase of a counter.
     Rate,
-    /// `idelta`: of a gauge.
+    /// `idelta`: the difference of a gauge.
     Delta,
 }
 
-/// The change between the last two samples; after a reset of a counter, the last sample itself.
+/// Computes the change between the last two samples. After a counter reset, the change is the last sample
+/// itself.
 pub(crate) fn instant_change(
     window: Window<'_>,
     change: InstantChange,

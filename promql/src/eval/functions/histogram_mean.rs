@@ -1,23 +1,23 @@
-//! Means of native histograms, and the checks of their counter-reset hints when many are combined.
+//! Computes means of native histograms, and checks the counter reset hints of combined histograms.
 //!
-//! Source: `funcAvgOverTime` of Prometheus's `functions.go` and `aggregation` of `engine.go`.
+//! Source: `funcAvgOverTime` in Prometheus's `functions.go`, and `aggregation` in `engine.go`.
 
 use saturn_model::{CounterResetHint, Histogram};
 
 use crate::eval::base::remarks::{Operation, Remarks};
 use crate::histogram::{Added, HistogramSum, IncompatibleSchemas, divided};
 
-/// A mean that survives sums too large for a float.
+/// A running mean of histograms that switches to incremental computation if the sum would overflow.
 #[derive(Clone, Debug)]
 pub(crate) struct HistogramMean {
     count: f64,
     sum: HistogramSum,
-    /// Whether `sum` has become the running mean itself.
+    /// Whether `sum` holds the running mean instead of the sum.
     incremental: bool,
 }
 
 impl HistogramMean {
-    /// The mean of one histogram.
+    /// Starts a mean with one histogram.
     pub(crate) fn new(first: &Histogram) -> Self {
         Self { count: 1.0, sum: first.into(), incremental: false }
     }
@@ -39,7 +39,7 @@ impl HistogramMean {
         self.sum.add(&divided(histogram.clone(), self.count))
     }
 
-    /// The mean.
+    /// Returns the mean.
     pub(crate) fn finish(mut self) -> Histogram {
         if !self.incremental {
             self.sum.divide(self.count);
@@ -48,7 +48,7 @@ impl HistogramMean {
     }
 }
 
-/// The annotations for combined histograms.
+/// Tracks reset hints and reconciled buckets while histograms are combined, to emit annotations afterwards.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ResetsSeen {
     reset: bool,
@@ -57,7 +57,7 @@ pub(crate) struct ResetsSeen {
 }
 
 impl ResetsSeen {
-    /// Looks at one of the histograms.
+    /// Records the reset hint of a histogram.
     pub(crate) fn see(&mut self, histogram: &Histogram) {
         match histogram.hint {
             CounterResetHint::Reset => self.reset = true,
@@ -66,12 +66,12 @@ impl ResetsSeen {
         }
     }
 
-    /// Looks at what an addition found.
+    /// Records the outcome of an addition.
     pub(crate) fn added(&mut self, added: Added) {
         self.reconciled |= added.bounds_reconciled;
     }
 
-    /// Says what there is to say.
+    /// Emits the annotations for conflicting hints and reconciled buckets.
     pub(crate) fn remark(&self, remarks: &Remarks<'_>) {
         if self.reset && self.not_reset {
             remarks.reset_collision(Operation::Aggregation);

@@ -1,4 +1,4 @@
-//! Functions of an instant vector that look at each value on its own, and a few that look at presence.
+//! Instant vector functions: element-wise maths, dates, timestamps, sorting and `absent`.
 
 use saturn_model::{Histogram, Labels, METRIC_NAME, MatchOp, Matcher};
 
@@ -16,7 +16,7 @@ use crate::functions::FunctionId;
 use crate::go_text::{quote, to_float};
 use crate::span::Span;
 
-/// The function of one value with this id, if it is one.
+/// Returns the implementation of `id` if it is a function of a single float.
 pub(crate) fn value_function(id: FunctionId) -> Option<fn(f64) -> f64> {
     Some(match id {
         FunctionId::Abs => f64::abs,
@@ -46,7 +46,7 @@ pub(crate) fn value_function(id: FunctionId) -> Option<fn(f64) -> f64> {
     })
 }
 
-/// The sign; zeros and NaN stay what they are.
+/// The sign of a value. Zeros and NaN are returned unchanged.
 fn sign(value: f64) -> f64 {
     match value {
         _ if value > 0.0 => 1.0,
@@ -55,18 +55,18 @@ fn sign(value: f64) -> f64 {
     }
 }
 
-/// Go's `math.Max`: NaN wins.
+/// Go's `math.Max`, which propagates NaN.
 pub(crate) fn go_max(a: f64, b: f64) -> f64 {
     if a.is_nan() || b.is_nan() { f64::NAN } else { a.max(b) }
 }
 
-/// Go's `math.Min`: NaN wins.
+/// Go's `math.Min`, which propagates NaN.
 pub(crate) fn go_min(a: f64, b: f64) -> f64 {
     if a.is_nan() || b.is_nan() { f64::NAN } else { a.min(b) }
 }
 
 impl Evaluator<'_> {
-    /// `clamp`, `clamp_min` and `clamp_max`. Where the bounds exclude each other, nothing is left.
+    /// `clamp`, `clamp_min` and `clamp_max`. Steps at which the maximum is below the minimum have no result.
     pub(crate) fn clamp(
         &self,
         arg: &Expr,
@@ -96,7 +96,7 @@ impl Evaluator<'_> {
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
 
-    /// `round`: to the nearest multiple, halves up.
+    /// `round`: rounds to the nearest multiple, with halves rounded up.
     pub(crate) fn round(&self, args: &[Expr], grid: &Grid) -> Result<Block, EvalError> {
         let mut block = self.vector(&args[0], grid)?;
         block.remove_histograms();
@@ -108,7 +108,7 @@ impl Evaluator<'_> {
             self.check_cancelled()?;
             let row = block.row_mut(index);
             for (value, nearest) in row.values.iter_mut().zip(&nearest) {
-                // The inverse keeps 0.1 and its like exact.
+                // Using the inverse keeps multiples such as 0.1 exact.
                 let inverse = 1.0 / nearest;
                 *value = (*value * inverse + 0.5).floor() / inverse;
             }
@@ -116,7 +116,7 @@ impl Evaluator<'_> {
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
 
-    /// `timestamp`: of a selector the samples' own times, of anything else the step's.
+    /// `timestamp`: the sample's timestamp for a selector, and the step's time for any other expression.
     pub(crate) fn timestamp(&self, arg: &Expr, grid: &Grid) -> Result<Block, EvalError> {
         let block = match &arg.without_parens().kind {
             ExprKind::VectorSelector(selector) => {
@@ -139,8 +139,8 @@ impl Evaluator<'_> {
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
 
-    /// `start_timestamp`: of a selector when its samples' counters started, 0 if that is not known. Nothing of
-    /// anything else, and where start timestamps are not used.
+    /// `start_timestamp`: the start timestamps of a selector's samples, or 0 if unknown. The result is empty
+    /// for other expressions, and if start timestamps are disabled.
     pub(crate) fn start_timestamp(&self, arg: &Expr, grid: &Grid) -> Result<Block, EvalError> {
         let used = self.params.start_timestamps == StartTimestamps::Used;
         let block = match &arg.without_parens().kind {
@@ -153,7 +153,7 @@ impl Evaluator<'_> {
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
 
-    /// Functions that compute a number of each histogram; floats go.
+    /// Maps each histogram to a float with `function`, and drops float samples.
     pub(crate) fn of_histograms(
         &self,
         arg: &Expr,
@@ -170,7 +170,7 @@ impl Evaluator<'_> {
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
 
-    /// The date functions; without an argument, of the step's time.
+    /// The date functions. Without an argument, they use the step's time.
     pub(crate) fn date(&self, id: FunctionId, arg: Option<&Expr>, grid: &Grid) -> Result<Block, EvalError> {
         let part = |seconds: f64| date_part(id, seconds).unwrap_or(f64::NAN);
         let Some(arg) = arg else {
@@ -181,7 +181,7 @@ impl Evaluator<'_> {
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
 
-    /// `vector`: a scalar as the series without labels.
+    /// `vector`: converts a scalar to a series without labels.
     pub(crate) fn vector_of_scalar(&self, arg: &Expr, grid: &Grid) -> Result<Block, EvalError> {
         self.one_series(self.scalar(arg, grid)?.into_iter())
     }
@@ -251,7 +251,7 @@ impl Evaluator<'_> {
         block.select(&sorted_indexes(&block, &order))
     }
 
-    /// Arguments that name labels.
+    /// Evaluates string arguments and validates them as label names.
     pub(crate) fn label_names(&self, args: &[Expr], grid: &Grid) -> Result<Vec<String>, EvalError> {
         args.iter()
             .map(|arg| {

@@ -1,4 +1,4 @@
-//! `label_replace` and `label_join`.
+//! The label manipulation functions `label_replace` and `label_join`.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,7 @@ use crate::eval::base::names::{Duplicates, merge_duplicates};
 use crate::eval::engine::Evaluator;
 
 impl Evaluator<'_> {
-    /// `label_replace(v, destination, replacement, source, regex)`. Series that do not match stay.
+    /// `label_replace(v, destination, replacement, source, regex)`. Series that do not match are unchanged.
     pub(crate) fn label_replace(&self, args: &[Expr], grid: &Grid) -> Result<Block, EvalError> {
         let destination = self.label_argument(&args[1], "destination", "label_replace", grid)?;
         let replacement = self.utf8_argument(&args[2], "replacement", "label_replace", grid)?;
@@ -22,7 +22,7 @@ impl Evaluator<'_> {
             EvalError::Execution(format!("invalid regular expression in label_replace(): {}", e.pattern))
         })?;
         let mut block = self.vector(&args[0], grid)?;
-        // Many series have the same value: each is expanded once.
+        // Many series share a value, so each distinct value is expanded once.
         let mut expanded: HashMap<String, Option<String>> = HashMap::new();
         for name in &mut block.names {
             self.check_cancelled()?;

@@ -1,6 +1,7 @@
-//! Functions of one window: the arithmetic on floats, and what only looks at times and kinds of samples.
+//! Functions that reduce one window to a value: float arithmetic, and functions that only use timestamps and
+//! sample types.
 //!
-//! Source: the `..._over_time` family and neighbours in Prometheus's `functions.go`.
+//! Source: the `..._over_time` family and related functions in Prometheus's `functions.go`.
 
 use crate::ast::Extension;
 use crate::eval::base::block::Cell;
@@ -12,10 +13,10 @@ use crate::functions::FunctionId;
 use crate::go_text::{count_to_float, to_float};
 use crate::histogram::{detect_reset, same_data};
 
-/// A function of the floats of one window, of which there is at least one.
+/// A function of the floats in a window. The window has at least one float.
 pub(crate) type FloatFunction = fn(Window<'_>) -> Option<f64>;
 
-/// The function with this id, if it is one that looks at floats only.
+/// Returns the implementation of `id` if it uses only floats.
 pub(crate) fn float_function(id: FunctionId) -> Option<FloatFunction> {
     Some(match id {
         FunctionId::Deriv => deriv,
@@ -30,10 +31,10 @@ pub(crate) fn float_function(id: FunctionId) -> Option<FloatFunction> {
     })
 }
 
-/// A function of all samples of one window, whatever they hold.
+/// A function of all samples in a window, both floats and histograms.
 pub(crate) type SampleFunction = fn(Window<'_>) -> Option<SampleValue>;
 
-/// The function with this id, if it is one that takes samples of any kind.
+/// Returns the implementation of `id` if it accepts both floats and histograms.
 pub(crate) fn sample_function(id: FunctionId) -> Option<SampleFunction> {
     Some(match id {
         FunctionId::CountOverTime => |w| {
@@ -60,22 +61,23 @@ pub(crate) fn sum(values: &[f64]) -> f64 {
     sum.total()
 }
 
-/// The larger of two; any number beats NaN.
+/// The larger of two values, ignoring NaN.
 pub(crate) fn larger(best: f64, value: f64) -> f64 {
     if value > best || best.is_nan() { value } else { best }
 }
 
-/// The smaller of two; any number beats NaN.
+/// The smaller of two values, ignoring NaN.
 pub(crate) fn smaller(best: f64, value: f64) -> f64 {
     if value < best || best.is_nan() { value } else { best }
 }
 
-/// Whether two floats differ; from NaN to NaN is no difference.
+/// Whether two floats differ. Two NaNs are equal.
 pub(crate) fn differ(a: f64, b: f64) -> bool {
     a != b && !(a.is_nan() && b.is_nan())
 }
 
-/// Whether a value is another one than before. From NaN to NaN is no change, from float to histogram is one.
+/// Whether the value changed between two samples. NaN to NaN is not a change, and a switch between float and
+/// histogram is.
 pub(crate) fn is_change(before: WindowSample<'_>, current: WindowSample<'_>) -> bool {
     match (before.cell, current.cell) {
         (Cell::Float(a), Cell::Float(b)) => differ(a, b),
@@ -84,7 +86,7 @@ pub(crate) fn is_change(before: WindowSample<'_>, current: WindowSample<'_>) -> 
     }
 }
 
-/// Whether a counter was reset. From float to histogram it was.
+/// Whether a counter was reset between two samples. A switch between float and histogram counts as a reset.
 pub(crate) fn is_reset(before: WindowSample<'_>, current: WindowSample<'_>) -> bool {
     match (before.cell, current.cell) {
         (Cell::Float(a), Cell::Float(b)) => b < a || started_between(before, current),
@@ -93,8 +95,8 @@ pub(crate) fn is_reset(before: WindowSample<'_>, current: WindowSample<'_>) -> b
     }
 }
 
-/// How often `happens` is true of two samples in a row. Anchored, the last sample before the range belongs to
-/// it, but there must be one in it too.
+/// Counts the consecutive pairs of samples that satisfy `predicate`. An anchored range includes the last
+/// sample before it, but needs at least one sample inside it.
 pub(crate) fn count_pairs(
     window: Window<'_>,
     extension: Option<Extension>,
@@ -124,7 +126,7 @@ fn median_absolute_deviation(values: &[f64]) -> f64 {
     quantile(0.5, &mut values)
 }
 
-/// The time in seconds of the last sample that is at least as good as all before it.
+/// The time in seconds of the last sample that holds the extreme value according to `as_good`.
 fn time_of(window: Window<'_>, as_good: fn(f64, f64) -> bool) -> Option<f64> {
     let mut samples = window.timestamps.iter().zip(window.values);
     let mut best = samples.next()?;
@@ -140,11 +142,11 @@ fn deriv(window: Window<'_>) -> Option<f64> {
     if window.values.len() < 2 {
         return None;
     }
-    // Counted from the first sample: large times would cost precision.
+    // Time is measured from the first sample, because large timestamps would lose precision.
     Some(linear_regression(window.timestamps, window.values, window.timestamps[0]).0)
 }
 
-/// The value `seconds` after the step, on the line through the window's samples.
+/// Predicts the value `seconds` after the step, by linear regression over the window.
 pub(crate) fn predict_linear(window: Window<'_>, seconds: f64) -> Option<f64> {
     if window.values.len() < 2 {
         return None;
@@ -153,7 +155,7 @@ pub(crate) fn predict_linear(window: Window<'_>, seconds: f64) -> Option<f64> {
     Some(slope * seconds + intercept)
 }
 
-/// Holt's linear method: `smoothing` weighs the level, `trend` the slope.
+/// Holt's linear method. `smoothing` is the factor for the level, and `trend` the factor for the slope.
 pub(crate) fn double_exponential_smoothing(window: Window<'_>, smoothing: f64, trend: f64) -> Option<f64> {
     let [first, second, ..] = window.values else {
         return None;

@@ -1,7 +1,8 @@
 //! Range functions on downsampled data, for windows whose edges fall between the stored samples.
 //!
-//! Functions that add something up get the share of each gap between two stored samples that lies in the window. So a steady counter
-//! keeps its rate, and adjacent windows add up. Most other functions see all periods that the window touches, so no spike is lost.
+//! Additive functions take the fraction of each gap between stored samples that lies in the window. A steady
+//! counter therefore keeps its rate, and adjacent windows add up. Most other functions see all periods that
+//! the window touches, so that no spike is lost.
 
 use std::sync::Arc;
 
@@ -19,13 +20,13 @@ use crate::histogram::multiplied;
 /// How a range selector's window is fitted to downsampled data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fitting {
-    /// It stays as written.
+    /// The window is unchanged.
     Exact,
-    /// It moves back to the end of the last period, where the newest samples are stored.
+    /// The window moves back to the end of the previous period, where the newest samples are stored.
     Shifted,
-    /// It grows to whole periods.
+    /// The window is widened to whole periods.
     Widened,
-    /// It grows to whole periods, and the result is scaled back.
+    /// The window is widened to whole periods, and the result is scaled back.
     Prorated,
 }
 
@@ -43,14 +44,14 @@ impl Fitting {
     }
 }
 
-/// The window that the query asked for, within a widened [`Window`].
+/// The range that the query requested, within a widened [`Window`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Requested {
-    /// Exclusive.
+    /// The start, exclusive.
     pub(crate) start: i64,
-    /// Inclusive.
+    /// The end, inclusive.
     pub(crate) end: i64,
-    /// The downsampling period. The widened window has the floats of one more period on each side.
+    /// The downsampling period. The widened window includes the floats of one more period on each side.
     pub(crate) period_ms: i64,
 }
 
@@ -59,13 +60,13 @@ impl Requested {
         self.start < time && time <= self.end
     }
 
-    /// The share of the time between two samples that lies in the window.
+    /// The fraction of the interval between two samples that lies in the range.
     fn share(self, from: i64, to: i64) -> f64 {
         to_float((to.min(self.end) - from.max(self.start)).max(0)) / to_float(to - from)
     }
 }
 
-/// A stored float, and what happened since the one before.
+/// The interval between a stored float and its predecessor, with a summary of the samples omitted in it.
 struct Step {
     from: i64,
     to: i64,
@@ -89,12 +90,14 @@ fn steps(window: Window<'_>) -> impl Iterator<Item = Step> {
     })
 }
 
-/// The change of the value within the window. `None` if it has no two samples, or if counter resets are unknown.
+/// The change of the value within the requested range. Returns `None` if there are fewer than two samples, or
+/// if counter resets are unknown.
 fn change(window: Window<'_>, requested: Requested, is_counter: bool) -> Option<f64> {
     let mut change = None;
     for step in steps(window).skip(1) {
         let share = requested.share(step.from, step.to);
-        // As with raw samples, an outage counts only if the window has both of its ends.
+        // As with raw samples, the change across an outage counts only if the range contains both of its
+        // ends.
         let is_outage = step.to - step.from > requested.period_ms;
         if share == 0.0 || is_outage && !(requested.contains(step.from) && requested.contains(step.to)) {
             continue;
@@ -110,7 +113,8 @@ fn change(window: Window<'_>, requested: Requested, is_counter: bool) -> Option<
     change
 }
 
-/// Adds up `amount` over the steps in the window. `None` if there are none, or if an amount is unknown.
+/// Sums the prorated `amount` of the gaps in the range. Returns `None` if there are none, or if an amount is
+/// unknown.
 fn total(window: Window<'_>, requested: Requested, amount: impl Fn(&Step) -> Option<f64>) -> Option<f64> {
     let mut total = None;
     for step in steps(window) {
@@ -125,12 +129,13 @@ fn total(window: Window<'_>, requested: Requested, amount: impl Fn(&Step) -> Opt
     total
 }
 
-/// The value of a [`Fitting::Prorated`] function of floats.
+/// Computes a [`WindowFit::Prorated`] function over floats.
 pub(crate) fn of_floats(function: FunctionId, window: Window<'_>, requested: Requested) -> Option<f64> {
     let count = || total(window, requested, |step| Some(f64::from(step.left_out) + 1.0));
     let sum = || {
         total(window, requested, |step| {
-            // Version 0.2.0 stored no sums of metrics that are named like counters.
+            // Version 0.2.0 stored no sums for metrics that are named like counters, so those sums are
+            // estimated.
             let estimate = f64::from(step.left_out) * f64::midpoint(step.before, step.value);
             Some(if step.left_out == 0 { step.value } else { step.value + step.figure.unwrap_or(estimate) })
         })
@@ -158,7 +163,8 @@ pub(crate) fn of_floats(function: FunctionId, window: Window<'_>, requested: Req
     }
 }
 
-/// Scales the result of a [`Fitting::Prorated`] function over the native histograms of whole periods.
+/// Scales the result of a [`WindowFit::Prorated`] function that was computed over whole periods of native
+/// histograms.
 pub(crate) fn of_histograms(
     function: FunctionId,
     window: Window<'_>,

@@ -1,5 +1,5 @@
-//! Functions of a range vector: selects the samples of each window that a function uses, and adds annotations
-//! about the others.
+//! Dispatches range vector functions: selects the samples of each window that a function uses, and adds
+//! annotations about the others.
 //!
 //! Source: Prometheus's `functions.go`.
 
@@ -29,11 +29,11 @@ use crate::functions::FunctionId;
 use crate::histogram::{HistogramSum, IncompatibleSchemas};
 use crate::span::Span;
 
-/// Ends of names that say that a metric is a counter.
+/// Metric name suffixes that indicate a counter.
 const COUNTER_SUFFIXES: [&str; 4] = ["_total", "_sum", "_count", "_bucket"];
 
 impl Evaluator<'_> {
-    /// Evaluates the call if it is one of a function of a range vector.
+    /// Evaluates the call if it is a range vector function, and returns `None` otherwise.
     pub(crate) fn range_call(&self, call: &Call, grid: &Grid) -> Result<Option<Block>, EvalError> {
         let (id, args) = (call.function.id, call.args.as_slice());
         args.iter().try_for_each(|arg| check_extension(call, arg))?;
@@ -98,7 +98,7 @@ impl Evaluator<'_> {
         Ok(block)
     }
 
-    /// Says so if the metric does not look like the counter that it should be.
+    /// Adds an info annotation if the metric name does not look like a counter's.
     pub(crate) fn remark_on_counter(&self, metric: &str, span: Span) {
         let counter = COUNTER_SUFFIXES.iter().any(|suffix| metric.ends_with(suffix));
         if !metric.is_empty() && !counter {
@@ -130,7 +130,7 @@ impl Evaluator<'_> {
         })
     }
 
-    /// Functions that compute one value of floats, or one of histograms, but not of both.
+    /// Evaluates a function that reduces either floats or histograms, but not a mix of both.
     fn fold_call(
         &self,
         (id, arg): (FunctionId, &Expr),
@@ -161,8 +161,8 @@ impl Evaluator<'_> {
         })
     }
 
-    /// Functions that use only floats. If there are floats, they add an annotation that they ignored the
-    /// histograms.
+    /// Evaluates a function that uses only floats. If a window also has histograms, an annotation reports
+    /// that they were ignored.
     fn map_floats(
         &self,
         ranges: &Ranges,
@@ -184,7 +184,7 @@ impl Evaluator<'_> {
     fn quantile_over_time(&self, args: &[Expr], grid: &Grid) -> Result<Block, EvalError> {
         let phis = self.scalar(&args[0], grid)?;
         let ranges = self.ranges((Some(FunctionId::QuantileOverTime), &args[1]), grid)?;
-        // Like Prometheus, all remarks point at the quantile.
+        // As in Prometheus, all annotations point at the quantile argument.
         self.map_floats(&ranges, args[0].span, grid, |own, step, window| {
             own.warn_of_quantiles(&phis[step..=step], args[0].span);
             Some(quantile(phis[step], &mut window.values.to_vec()))
@@ -223,7 +223,7 @@ impl Evaluator<'_> {
 pub(crate) const SUM: Fold = Fold { several: |windows| sums(windows, sum), one: sum };
 pub(crate) const MEAN: Fold = Fold { several: means, one: mean };
 
-/// Computes one histogram of at least one.
+/// Reduces one or more histograms to one.
 type HistogramFold = fn(&[Arc<Histogram>], &mut ResetsSeen) -> Result<Histogram, IncompatibleSchemas>;
 
 fn sum_histograms(
@@ -248,7 +248,7 @@ fn average_histograms(
     Ok(mean.finish())
 }
 
-/// Refuses `anchored` and `smoothed` arguments of functions that cannot interpret the samples outside of the
+/// Rejects `anchored` and `smoothed` arguments of functions that cannot interpret the samples outside the
 /// range, with Prometheus's message.
 fn check_extension(call: &Call, arg: &Expr) -> Result<(), EvalError> {
     let ExprKind::MatrixSelector(matrix) = &arg.without_parens().kind else {

@@ -12,26 +12,26 @@ use crate::eval::functions::histogram_change::is_gauge;
 use crate::go_text::to_float;
 use crate::histogram::{HistogramSum, detect_reset, multiplied};
 
-/// Whether a decrease is a reset, after which counting went on from zero.
+/// How to interpolate a decrease. For a counter, it is a reset after which counting restarts from zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Counter,
     Gauge,
 }
 
-/// How far `time` is from the first to the second of two times.
+/// The relative position of `time` between two timestamps.
 fn fraction(times: (i64, i64), time: i64) -> f64 {
     to_float(time - times.0) / to_float(times.1 - times.0)
 }
 
-/// The value at `time` on the line between two samples.
+/// Interpolates linearly between two samples.
 pub(crate) fn interpolate(times: (i64, i64), values: (f64, f64), time: i64, kind: Kind) -> f64 {
     let (before, after) = values;
     let before = if kind == Kind::Counter && after < before { 0.0 } else { before };
     before + (after - before) * fraction(times, time)
 }
 
-/// The histogram at `time` between two others.
+/// Interpolates linearly between two histograms.
 pub(crate) fn interpolate_histograms(
     times: (i64, i64),
     values: (&Histogram, &Histogram),
@@ -57,8 +57,9 @@ pub(crate) fn interpolate_histograms(
     Some(result.finish())
 }
 
-/// The value of a `smoothed` selector: that of a sample at `time`, else between the samples around it, else
-/// that of the sample before it. There must be one before it, all within the lookback.
+/// The value of a `smoothed` instant selector: the sample at `time`, or else the interpolation between its
+/// neighbours, or else the previous sample. A previous sample is required, and all samples must be within the
+/// lookback.
 pub(crate) fn smooth(
     series: &SeriesColumns,
     time: i64,

@@ -13,11 +13,12 @@ pub(crate) fn started_between(before: WindowSample<'_>, current: WindowSample<'_
     if current.start > before.timestamp {
         return true;
     }
-    // It begins at the sample before: a delta, or a counter of unknown start.
+    // The sample starts exactly at the previous one. That is a delta, unless the previous sample's start is
+    // unknown.
     before.start != 0 && before.start < before.timestamp
 }
 
-/// Whether a sample claims to count what the sample before it has counted already.
+/// Whether a sample's interval overlaps that of the previous sample.
 pub(crate) fn starts_overlap(before: WindowSample<'_>, current: WindowSample<'_>) -> bool {
     current.start != 0 && current.start < before.timestamp && current.start != before.start
 }

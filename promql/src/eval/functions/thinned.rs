@@ -1,8 +1,9 @@
-//! Functions of windows of which samples were left out.
+//! Range functions for windows in which the source has omitted samples.
 //!
-//! A window `(start, end]` has its first and its newest two samples, and those at which a counter fell. For each sample it is known how
-//! many were left out since the one before, and one figure of those: that which the function wants. So the results are those of all
-//! samples, to the bit; sums add the same numbers in another order.
+//! A window `(start, end]` keeps its first sample, its last two samples, and the samples at which a counter
+//! decreased. Each sample carries the number of samples omitted since its predecessor, and the one aggregate
+//! of them that the function needs. The results are therefore bit-identical to those from all samples, except
+//! that sums add the same numbers in a different order.
 
 use saturn_model::Figure;
 use serde::{Deserialize, Serialize};
@@ -14,16 +15,17 @@ use crate::eval::functions::over_time::{differ, larger, smaller};
 use crate::functions::FunctionId;
 use crate::go_text::count_to_float;
 
-/// What is looked at of a selector's samples.
+/// The samples of a selector that the evaluation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Look {
-    /// Each one.
+    /// Every sample.
     Samples,
-    /// The edges of each window, how many samples there are between, and perhaps a figure of those.
+    /// The edges of each window, the number of samples between them, and optionally an aggregate of those
+    /// samples.
     Windows(Option<Figure>),
 }
 
-/// What was left out before each float of a window; nothing of a normal one.
+/// The count and aggregate of the samples omitted before each float of a window. Both are empty for raw data.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LeftOutWindow<'a> {
     pub(crate) counts: &'a [u32],
@@ -31,10 +33,10 @@ pub(crate) struct LeftOutWindow<'a> {
 }
 
 impl Look {
-    /// Of an instant selector.
+    /// The needs of an instant selector.
     pub(crate) const NEWEST: Self = Self::Windows(None);
 
-    /// What a function looks at.
+    /// The needs of a range function.
     pub(crate) fn of(function: FunctionId) -> Self {
         use FunctionId::{
             AbsentOverTime, AvgOverTime, Changes, CountOverTime, Delta, FirstOverTime, Idelta, Increase,
@@ -61,13 +63,15 @@ impl LeftOutWindow<'_> {
     }
 }
 
-/// Whether the value of a function depends on samples that were left out. The others see the samples that they look at.
+/// Whether a function's result depends on omitted samples. The other functions get all the samples that they
+/// use.
 pub(crate) fn counts(function: FunctionId) -> bool {
     let counts = matches!(function, FunctionId::Delta | FunctionId::CountOverTime);
     counts || matches!(Look::of(function), Look::Windows(Some(_)))
 }
 
-/// What such a function makes of a window of floats. What was left out before the first sample is not in the window.
+/// Computes such a function over a window of floats. Samples omitted before the first sample are outside the
+/// window.
 pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
     let (values, LeftOutWindow { counts, figures }) = (window.values, window.left_out);
     let ([first, ..], [.., last]) = (values, values) else { return None };
@@ -75,7 +79,7 @@ pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
     let is_unknown =
         |at: usize| counts[at] > 0 && figures.get(at).is_none_or(|figure| Figure::is_unknown(*figure));
     if wants_figures && (1..values.len()).any(is_unknown) {
-        // All samples would be needed, and are gone.
+        // The result would need the raw samples, which no longer exist.
         return None;
     }
     let sum = || {
@@ -89,14 +93,15 @@ pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
         }
         sum.total()
     };
-    // Goes from sample to sample, by what was left out between two, or by the two if that is nothing.
+    // Folds over the gaps, using the aggregate of the omitted samples, or the two adjacent samples if none
+    // were omitted.
     let fold = |start: f64, of_two: fn(f64, f64, f64) -> f64, of_figure: fn(f64, f64) -> f64| {
         (1..values.len()).fold(start, |result, at| match counts[at] {
             0 => of_two(result, values[at - 1], values[at]),
             _ => of_figure(result, figures[at]),
         })
     };
-    // The samples themselves, and what was left out between them.
+    // Considers both the samples and the aggregates of the omitted samples between them.
     let extreme = |of_two: fn(f64, f64) -> f64| {
         let mut best = *first;
         for at in 1..values.len() {
@@ -131,7 +136,7 @@ pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
     }
 }
 
-/// How many samples a window has with those that were left out.
+/// The number of samples in a window, including omitted ones.
 pub(crate) fn count(samples: usize, left_out: &[u32]) -> usize {
     samples + left_out.iter().skip(1).map(|count| *count as usize).sum::<usize>()
 }

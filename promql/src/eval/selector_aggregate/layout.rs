@@ -1,5 +1,5 @@
-//! Finds the windows of all steps in a column of times. The series of one scrape have the same times, so the
-//! result is cached and used for many series.
+//! Computes the windows of all steps over a column of timestamps. Series from the same scrape share their
+//! timestamps, so the result is cached and reused for many series.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -11,10 +11,11 @@ use crate::eval::base::window::Slider;
 use crate::eval::functions::extrapolate::{CounterChange, PlainTiming, RecentTiming};
 use crate::eval::functions::thinned;
 
-/// Most bytes of layouts that are remembered, roughly; then they are forgotten.
+/// Approximate maximum size of the cached layouts. The cache is cleared when it is exceeded.
 const BYTES_MAX: usize = 16 << 20;
 
-/// One step that sees samples: those at `first..past`, of which `new` were not seen by a step before it.
+/// The non-empty window of one step: the samples at `first..end`, of which `new` were in no earlier step's
+/// window.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sight {
     pub(super) step: u32,
@@ -29,21 +30,21 @@ impl Sight {
     }
 }
 
-/// The windows over one column of times.
+/// The windows of all steps over one column of timestamps.
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) timestamps: Vec<i64>,
-    /// How many samples were left out before each; empty if none were.
+    /// The number of samples omitted before each timestamp; empty if none were.
     left_out: Vec<u32>,
-    /// Steps ascending. Of an instant selector, the newest sample is alone in its window.
+    /// The windows in step order. For an instant selector, a window has only the newest sample.
     pub(super) windows: Vec<Sight>,
-    /// For `rate` and the like: parallel to `windows`.
+    /// The timing of each window, for `rate`, `increase` and `delta`.
     pub(super) timings: Vec<Option<PlainTiming>>,
-    /// How many series had these times whose samples are not counted yet.
+    /// The number of series that used this layout and whose samples have not been counted yet.
     pub(super) series: u64,
 }
 
-/// Layouts by a hash of their times.
+/// A cache of layouts, keyed by a hash of their timestamps.
 #[derive(Debug, Default)]
 pub(super) struct Layouts {
     known: HashMap<u64, Layout>,
@@ -51,7 +52,7 @@ pub(super) struct Layouts {
 }
 
 impl Layouts {
-    /// The layout of these times.
+    /// Returns the layout for these timestamps, computing it if it is not cached.
     pub(super) fn of(
         &mut self,
         (timestamps, left_out): (&[i64], &[u32]),
@@ -79,14 +80,15 @@ impl Layouts {
         }
     }
 
-    /// Forgets all of them, and counts what was seen by them.
+    /// Clears the cache, and adds the samples of its layouts to `counts`.
     pub(super) fn finish(&mut self, counts: &mut StepCounts) {
         self.known.drain().for_each(|(_, layout)| layout.count(counts));
         self.bytes = 0;
     }
 }
 
-/// Targets differ in the offset of their scrapes, and late scrapes are somewhere among the first or last.
+/// Hashes the length and the first and last few timestamps. That distinguishes targets, which have different
+/// scrape offsets, and catches late scrapes near either end.
 fn hash_of(timestamps: &[i64]) -> u64 {
     const SOME: usize = 4;
     let ends = timestamps.iter().take(SOME).chain(timestamps.iter().rev().take(SOME));
@@ -137,7 +139,7 @@ impl Layout {
             + size_of_val(self.timings.as_slice())
     }
 
-    /// Counts what its series were looked at for.
+    /// Adds the samples of the series that used this layout to `counts`.
     fn count(&self, counts: &mut StepCounts) {
         let series = usize::try_from(self.series).expect("series fit into memory");
         for window in self.windows.iter().filter(|_| series > 0) {

@@ -1,4 +1,4 @@
-//! Groups of an aggregation, of some of its series.
+//! Partial aggregates: the groups of an aggregation over a subset of its series.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -15,41 +15,41 @@ use crate::eval::base::counts::StepCounts;
 use crate::eval::base::names::is_metadata;
 use crate::eval::base::numerics::{KahanSum, Mean};
 
-/// Most cells, groups times steps: up to 160 MB.
+/// Maximum number of cells (groups times steps), which take up to 160 MB.
 const CELLS_MAX: usize = 4 << 20;
 
-/// Groups with what is known of the values of their members, step by step.
+/// A partial aggregate: one accumulator for each group and step.
 #[derive(Clone, Debug)]
 pub struct PartialGroups {
     steps: usize,
     groups: Vec<Group>,
     by_labels: HashMap<Box<str>, usize>,
     cells: Cells,
-    /// Whether a cell has any value.
+    /// Whether each cell has received a value.
     seen: Vec<bool>,
     pub(super) counts: StepCounts,
-    /// The labels of the group that is looked for.
+    /// Scratch buffer for the encoded labels of the group being looked up.
     scratch: String,
 }
 
 #[derive(Clone, Debug)]
 struct Group {
     labels: Labels,
-    /// The first of its members: groups are in this order.
+    /// The smallest label set among the members, which determines the order of the groups.
     first: Labels,
 }
 
-/// Groups on their way to another node.
+/// The wire format of a partial aggregate.
 #[derive(Serialize, Deserialize)]
 struct Written<'a> {
-    /// The labels of each, and of its first member.
+    /// The labels of each group and of its first member.
     groups: Vec<(Cow<'a, str>, Cow<'a, str>)>,
     cells: Cow<'a, Cells>,
     seen: Cow<'a, [bool]>,
     counts: Cow<'a, StepCounts>,
 }
 
-/// For each group, its steps.
+/// The accumulators, by group and then by step.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Cells {
     Sum(Vec<KahanSum>),
@@ -60,7 +60,7 @@ enum Cells {
 }
 
 impl PartialGroups {
-    /// Without groups.
+    /// Creates an empty partial aggregate.
     pub(super) fn new(op: AggregateOp, steps: usize) -> Self {
         let cells = match op {
             AggregateOp::Avg => Cells::Avg(Vec::new()),
@@ -80,7 +80,7 @@ impl PartialGroups {
         }
     }
 
-    /// The group of a series that has a value.
+    /// Returns the group of a series that has a value, creating the group if needed.
     pub(super) fn group_of(
         &mut self,
         labels: &Labels,
@@ -90,7 +90,7 @@ impl PartialGroups {
         self.scratch.clear();
         for (name, value) in labels.iter() {
             let goes = drops_names && is_metadata(name);
-            // Series that differ in nothing else become the same, which is an error.
+            // Series that differ only in type or unit would become duplicates, which is an error.
             if goes && name != METRIC_NAME {
                 return Err(NotApart);
             }
@@ -106,7 +106,7 @@ impl PartialGroups {
         Ok(group)
     }
 
-    /// The group whose labels are in the scratch space. A new one has the member `first`.
+    /// Returns the group whose labels are in `scratch`. A new group gets `first` as its first member.
     fn group_named(&mut self, first: &Labels) -> Result<usize, NotApart> {
         if let Some(known) = self.by_labels.get(self.scratch.as_str()) {
             return Ok(*known);
@@ -130,7 +130,7 @@ impl PartialGroups {
         Ok(group)
     }
 
-    /// Adds the values that a member has at some steps.
+    /// Adds a member's values at the given steps.
     pub(super) fn add_row(&mut self, group: usize, steps: &[u32], values: &[f64]) {
         let own = group * self.steps..(group + 1) * self.steps;
         let seen = &mut self.seen[own.clone()];
@@ -144,13 +144,13 @@ impl PartialGroups {
         }
     }
 
-    /// Adds what another part of the same aggregation found, of other series.
+    /// Merges a partial aggregate of the same aggregation over different series.
     ///
     /// # Errors
-    /// [`NotApart`] if there are too many groups.
+    /// [`PushdownUnsupported`] if there are too many groups.
     ///
     /// # Panics
-    /// If it is of another aggregation.
+    /// If `other` belongs to a different aggregation.
     pub fn merge(&mut self, other: &Self) -> Result<(), NotApart> {
         assert_eq!(self.steps, other.steps, "parts of one aggregation have the same steps");
         for (at, group) in other.groups.iter().enumerate() {
@@ -179,7 +179,7 @@ impl PartialGroups {
         Ok(())
     }
 
-    /// For another node that computes the same aggregation of other series.
+    /// Serializes the partial aggregate, for the node that merges it.
     pub fn to_bytes(&self) -> Vec<u8> {
         let texts = |group| {
             let Group { labels, first }: &Group = group;
@@ -194,7 +194,8 @@ impl PartialGroups {
         postcard::to_allocvec(&written).expect("plain data can be written")
     }
 
-    /// What another node has found for this aggregation. `None`: these are no groups of it.
+    /// Deserializes a partial aggregate from another node. Returns `None` if the bytes are invalid or do not
+    /// match `aggregate`.
     pub fn from_bytes(bytes: &[u8], aggregate: &SelectorAggregate) -> Option<Self> {
         let Written { groups, cells, seen, counts } = postcard::from_bytes(bytes).ok()?;
         let mut all = Self::new(aggregate.op, aggregate.grid.count);
@@ -212,7 +213,7 @@ impl PartialGroups {
         is_whole.then_some(all)
     }
 
-    /// How many groups have a value.
+    /// The number of groups.
     pub fn len(&self) -> usize {
         self.groups.len()
     }
@@ -222,14 +223,14 @@ impl PartialGroups {
         self.groups.is_empty()
     }
 
-    /// The groups in the order of their first members, as the evaluator has them.
+    /// The groups ordered by their first members, which is the evaluator's order.
     pub(super) fn in_order(&self) -> Vec<(&Labels, usize)> {
         let mut order: Vec<usize> = (0..self.groups.len()).collect();
         order.sort_by(|a, b| self.groups[*a].first.cmp(&self.groups[*b].first));
         order.into_iter().map(|at| (&self.groups[at].labels, at)).collect()
     }
 
-    /// Writes the results of a group.
+    /// Writes the final values of a group to `row`.
     pub(super) fn write(&self, group: usize, row: &mut RowMut<'_>) {
         let own = group * self.steps..(group + 1) * self.steps;
         row.present.copy_from_slice(&self.seen[own.clone()]);

@@ -1,12 +1,13 @@
-//! Six weeks of 18 series with labelled anomalies in the last two, at steps of 5 minutes.
+//! Generates six weeks of 18 series at 5-minute steps, with labelled anomalies in the last two weeks.
 //!
-//! Old incidents and harmless blips are in them, too. The hard set adds levels that change from day to day, a public
-//! holiday and lasting changes. Everything comes from seeds, so the series are the same on every machine.
+//! The series also contain past incidents and harmless blips. The hard set adds levels that change from day
+//! to day, a public holiday and permanent shifts. All randomness is seeded, so the series are the same on
+//! every machine.
 
 pub(super) const DAY: usize = 288;
 pub(super) const WEEK: usize = 7 * DAY;
 pub(super) const POINTS: usize = 6 * WEEK;
-/// Where the anomalies begin.
+/// The step at which the labelled anomalies begin.
 pub(super) const TEST: usize = 4 * WEEK;
 
 const HOURS: [f64; 24] = [
@@ -15,7 +16,7 @@ const HOURS: [f64; 24] = [
 ];
 const DAYS: [f64; 7] = [1.0, 1.02, 1.03, 1.01, 0.97, 0.72, 0.66];
 
-/// What a series measures.
+/// The kind of metric that a series simulates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Family {
     Traffic,
@@ -42,7 +43,7 @@ pub(super) enum Difficulty {
     Hard,
 }
 
-/// One series and the steps from which and before which it is unusual.
+/// A series with the half-open step ranges of its anomalies.
 pub(super) struct Series {
     pub(super) name: String,
     pub(super) values: Vec<f64>,
@@ -61,7 +62,7 @@ impl Random {
         ((z ^ (z >> 31)) >> 11) as f64 * 2.0_f64.powi(-53)
     }
 
-    /// Almost a normal distribution: the sum of twelve uniform numbers less six.
+    /// An approximately normal distribution: the sum of twelve uniform numbers minus six.
     pub(super) fn gauss(&mut self) -> f64 {
         (0..12).fold(0.0, |total, _| total + self.uniform()) - 6.0
     }
@@ -71,7 +72,7 @@ impl Random {
     }
 }
 
-/// How busy a day is at a step.
+/// The relative load at a step, by time of day.
 pub(super) fn shape(i: usize) -> f64 {
     let hour = (i % DAY) as f64 / 12.0;
     let part = hour - hour.floor();
@@ -104,7 +105,8 @@ impl Family {
         }
     }
 
-    /// The value at a step without incidents, given a random `g`. `drift` is what the CPU remembers.
+    /// The value at a step without incidents, given the noise `g`. `drift` is the state that CPU series carry
+    /// between steps.
     fn normal(self, scale: f64, i: usize, g: f64, drift: &mut f64) -> f64 {
         let (level, day) = (self.level() * scale, DAYS[(i / DAY) % 7]);
         match self {
@@ -128,7 +130,7 @@ impl Family {
 }
 
 impl Kind {
-    /// Steps.
+    /// The length of the anomaly in steps.
     fn length(self) -> usize {
         match self {
             Self::Drop => 9,
@@ -139,7 +141,7 @@ impl Kind {
         }
     }
 
-    /// The step of the day at which it begins, if that is not random.
+    /// The step of the day at which the anomaly begins, unless that is random.
     fn begins(self) -> Option<usize> {
         match self {
             Self::Stuck => Some(96),
@@ -182,11 +184,11 @@ fn series(family: Family, number: usize, difficulty: Difficulty) -> Series {
     let mut multiply = |start: usize, length: usize, factor: f64| {
         x[start..start + length].iter_mut().for_each(|value| *value *= factor);
     };
-    // Old incidents, which must not change what is expected.
+    // Past incidents, which must not affect the expected value.
     for week in [1, 2] {
         multiply(week * WEEK + random.below(WEEK - 300), 24, 3.0);
     }
-    // Single wild values and ten minutes a little lower: nobody wants an alert.
+    // Single outliers and ten-minute dips, which must not cause an alert.
     for _ in 0..4 {
         multiply(TEST + 100 + random.below(2 * WEEK - 300), 1, 2.0);
     }
@@ -207,7 +209,8 @@ fn series(family: Family, number: usize, difficulty: Difficulty) -> Series {
     Series { name: format!("{family:?}_{number}"), values: x, anomalies }
 }
 
-/// Gives each day its own level, and adds a holiday and a lasting change, of which the first six hours are an anomaly.
+/// Gives each day its own level, and adds a holiday and a permanent shift, whose first six hours are an
+/// anomaly.
 fn harden(family: Family, number: usize, x: &mut [f64], anomalies: &mut Vec<(usize, usize)>) {
     let mut random = Random(77_000 + 10 * family as u64 + number as u64);
     let levels: Vec<f64> = (0..=POINTS / DAY).map(|_| 1.0 + 0.08 * random.gauss()).collect();
