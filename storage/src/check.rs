@@ -1,14 +1,14 @@
-//! Verifies the database: reads everything as queries and merges do, and checks all checksums.
+//! Database verification: reads all data as queries and compactions do, and verifies all checksums.
 //!
-//! The scrub of a running engine (`scrub.rs`) and the offline tool (`offline.rs`) use this. Both read through
-//! their own read-only handle with an empty cache, so the data really comes from the files. They read every
-//! block, parse every page, decode every chunk, and compare the rows with the content:
+//! The scrub of a running engine (`scrub.rs`) and the offline tool (`offline.rs`) use this module. Both read
+//! through their own read-only handle with an empty cache, so the data really comes from the files. They read
+//! every block, parse every page, decode every chunk, and compare the rows with the content:
+//! - Every row of `meta` and `index` parses, and every row of `notes` (exemplars and metadata) is readable.
+//! - A live segment has its table file. Its series have label records and are in the index rows of their day.
+//! - A segment has the sample count and the first and last timestamp that its row states.
 //!
-//! * every row of `meta` and `index` parses, and those of `notes` can be read;
-//! * a live segment has its table; its series have their label records and are in the index rows of their day;
-//! * it has the number of samples and the first and last time that its row says.
-//!
-//! Damage does not end the check: the data behind it is read, too, and the report names what is unreadable.
+//! Corruption does not end the check: the remaining data is read too, and the report lists what is
+//! unreadable.
 
 pub(crate) mod offline;
 pub(crate) mod scrub;
@@ -26,32 +26,32 @@ use crate::segments::day_rows::{self, Day};
 use crate::segments::keys::{INDEX_SERIES, KeptSegment, Segment, SegmentKey, SeriesKey, SeriesRow};
 use crate::segments::mask::Mask;
 
-/// Maximum number of damaged places in a report; further ones are only counted.
+/// Maximum number of corruptions listed in a report; further ones are only counted.
 const DAMAGE_MAX: usize = 1000;
-/// After so many unreadable series in a row, the rest of the segment counts as unreadable.
+/// After this many consecutive unreadable series, the rest of the segment counts as unreadable.
 const UNREADABLE_MAX: u64 = 1024;
 const EVERYTHING: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
-/// One damaged place.
+/// One corrupt location in the data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Damage {
     /// The file, relative to the data directory, or the directory if the file is unknown.
     pub file: String,
-    /// The shard, if it is about a segment.
+    /// The shard, if the corruption is in a segment.
     pub shard: Option<ShardId>,
     /// Number of the segment.
     pub segment: Option<u64>,
-    /// First and last time that the segment may have, in milliseconds.
+    /// The first and last timestamp of the segment, in milliseconds.
     pub range_ms: Option<(i64, i64)>,
     /// The first unreadable series, if it is known.
     pub series: Option<String>,
-    /// How many series cannot be read here.
+    /// The number of unreadable series at this location.
     pub series_count: u64,
-    /// What was found.
+    /// Description of the problem.
     pub what: String,
 }
 
-/// What a check read and found.
+/// The result of a check: the amount of data read and the corruptions found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckReport {
     /// Live segments read.
@@ -62,19 +62,19 @@ pub struct CheckReport {
     pub rows: u64,
     /// Bytes of rows and pages read.
     pub bytes: u64,
-    /// Damaged places, 1,000 at most.
+    /// The corruptions found, at most 1,000.
     pub damage: Vec<Damage>,
-    /// Damaged places beyond those.
+    /// The number of further corruptions that are not listed.
     pub more_damage: u64,
 }
 
 impl CheckReport {
-    /// Whether nothing is damaged.
+    /// Whether the check found no corruption.
     pub fn is_clean(&self) -> bool {
         self.damage.is_empty()
     }
 
-    /// Adds a damaged place.
+    /// Adds a corruption to the report.
     pub(crate) fn add(&mut self, damage: Damage) {
         if self.damage.len() < DAMAGE_MAX {
             self.damage.push(damage);
@@ -103,19 +103,19 @@ impl fmt::Display for Damage {
     }
 }
 
-/// What a check asks of whoever runs it.
+/// Callbacks through which the caller throttles or stops a check, and reports segment liveness.
 pub(crate) trait Watch {
-    /// To be called after so many bytes were read. Returns whether to continue; may wait.
+    /// Called after `bytes` bytes were read. Returns whether to continue, and may block.
     fn read(&self, bytes: u64) -> ControlFlow<()>;
 
-    /// Whether the segment is still live: files of other segments may be removed while they are read.
+    /// Whether the segment is still live. Files of dead segments may be removed while they are read.
     fn is_live(&self, segment: SegmentKey) -> bool;
 }
 
-/// Reads the whole database.
+/// Reads and verifies the whole database.
 ///
 /// # Errors
-/// `Closed` if `watch` stops the check. Damage is not an error.
+/// `Closed` if `observer` stops the check. Corruption is reported, not returned as an error.
 pub(crate) fn check(
     rocks: &Rocks,
     watch: &impl Watch,
@@ -154,21 +154,21 @@ pub(crate) fn check(
     Ok(Some(meta))
 }
 
-/// What a segment has of its series.
+/// The kind of data in a segment: raw or downsampled samples.
 #[derive(Clone, Copy)]
 enum Content {
     Samples,
     Kept,
 }
 
-/// What the rows of `index` say.
+/// The series that the rows of `index` list.
 #[derive(Default)]
 struct Seen {
     /// Whether all rows could be read. Otherwise missing rows are not reported.
     complete: bool,
     /// Series with a label record.
     series: HashMap<ShardId, RoaringBitmap>,
-    /// Series that the rows of a day name.
+    /// Series that the index rows of each day list.
     days: HashMap<(Day, ShardId), RoaringBitmap>,
 }
 
@@ -176,10 +176,10 @@ struct Check<'a, W> {
     rocks: &'a Rocks,
     watch: &'a W,
     report: &'a mut CheckReport,
-    /// Names of tables with samples, by the window and number of their segments.
+    /// Names of the table files with samples, by segment window and number.
     files: HashMap<(crate::segments::keys::Window, u64), String>,
     seen: Seen,
-    /// What was found in the segment that is being read.
+    /// Corruptions found in the current segment.
     found: Vec<Damage>,
 }
 
@@ -189,7 +189,7 @@ impl<W: Watch> Check<'_, W> {
         if self.watch.read(bytes).is_break() { Err(StorageError::Closed) } else { Ok(()) }
     }
 
-    /// Damage of a whole family, or of a place in it that only RocksDB knows.
+    /// Reports corruption of a whole column family, or of a location in it that only RocksDB knows.
     fn family(&mut self, family: &str, error: StorageError) -> Result<(), StorageError> {
         let StorageError::Corrupt { reason, .. } = error else {
             return Err(error);
@@ -225,7 +225,7 @@ impl<W: Watch> Check<'_, W> {
         read.or_else(|error| self.family("index", error))
     }
 
-    /// Exemplars and metadata: that each row can be read.
+    /// Checks that every row of exemplars and metadata is readable.
     fn notes(&mut self) -> Result<(), StorageError> {
         let (mut rows, mut bytes) = (0, 0);
         let read = self.rocks.each_note(|_, value| {
@@ -366,7 +366,7 @@ impl<W: Watch> Check<'_, W> {
         Ok(())
     }
 
-    /// What the series is called.
+    /// Returns the labels and tenant of a series, for the report.
     fn name(&self, shard: ShardId, ordinal: u32) -> Option<String> {
         let mut name = None;
         let ordinals = RoaringBitmap::from_iter([ordinal]);
@@ -377,7 +377,7 @@ impl<W: Watch> Check<'_, W> {
     }
 }
 
-/// The number of different series in the segment, including those without a label record.
+/// The number of distinct series in the segment, including those without a label record.
 fn series_in(segment: &Segment, keys: &[(u32, SeriesKey)]) -> u64 {
     let own = keys.iter().filter(|(ordinal, _)| segment.ordinals.contains(*ordinal));
     let mut own: Vec<SeriesKey> = own.map(|(_, key)| *key).collect();
@@ -387,7 +387,7 @@ fn series_in(segment: &Segment, keys: &[(u32, SeriesKey)]) -> u64 {
     own.len() as u64 + segment.ordinals.len() - known
 }
 
-/// An error in one line, with its causes.
+/// Formats an error and its causes in one line.
 pub(crate) fn text_of(error: &StorageError) -> String {
     if let StorageError::Corrupt { reason, .. } = error {
         return reason.clone();

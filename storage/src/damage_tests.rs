@@ -1,11 +1,12 @@
-//! Damage at rest, in every kind of file of a data directory: a flipped bit, a cut, a zeroed block, a lost file.
+//! Randomized tests of corruption at rest, in every kind of file of a data directory: a flipped bit, a
+//! truncation, a zeroed block, a lost file.
 //!
-//! Whatever it is, the engine gives exactly the acknowledged samples, or says what is damaged: it refuses to start and
-//! names the file or folder, or a read is an error. Never a wrong value, never a sample missing without an error,
-//! never a panic; neither at once, nor after flushes and merges, nor after another start. And where the offline
-//! check finds nothing, nothing is wrong.
+//! In every case, the engine either returns exactly the acknowledged samples or reports the corruption: it
+//! fails to start and names the file or directory, or a read returns an error. It never returns a wrong
+//! value, silently omits a sample or panics, neither immediately, nor after flushes and compactions, nor
+//! after a restart. If the offline check finds nothing, all data must be intact.
 //!
-//! A failure names its seed; `SATURN_SEED=<seed>` runs that one alone, `SATURN_RUNS=<n>` runs more.
+//! A failure names its seed; `SATURN_SEED=<seed>` runs only that seed, and `SATURN_RUNS=<n>` runs more seeds.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -43,7 +44,7 @@ impl Random {
     }
 }
 
-/// Kinds of files, by what their paths look like.
+/// The kinds of files, as classified by their paths.
 const KINDS: [&str; 12] = [
     "log segment",
     "position",
@@ -84,7 +85,7 @@ fn options(dir: &Path) -> EngineOptions {
         maintenance_interval: Duration::from_secs(86_400),
         scrub_interval: None,
         reserve_bytes: 0,
-        // Whoever has no sample leaves memory with the next flush.
+        // A series without new samples is evicted by the next flush.
         series_idle: Duration::ZERO,
         ..EngineOptions::new(dir)
     }
@@ -94,7 +95,7 @@ fn open(dir: &Path) -> Result<Engine, StorageError> {
     Engine::open(options(dir), &mut Registry::default())
 }
 
-/// A folder in memory, where syncing costs nothing, if there is one.
+/// Creates a temporary directory, in memory if possible, where syncs cost nothing.
 fn folder() -> TempDir {
     let memory = Path::new("/dev/shm");
     let folder = if memory.is_dir() { TempDir::new_in(memory) } else { TempDir::new() };
@@ -142,7 +143,7 @@ fn append(engine: &Engine, random: &mut Random, series: std::ops::Range<u32>, wi
 /// Labels, floats by time, histograms by time; all as bits.
 type Read = Vec<(String, Vec<(i64, u64)>, Vec<(i64, Vec<u8>)>)>;
 
-/// Everything of one tenant in one shard.
+/// Reads all data of one tenant in one shard.
 fn read(engine: &Engine, tenant: TenantId, shard: u16) -> Result<Read, StorageError> {
     let series = engine.select(ShardId(shard), &selection(tenant, Vec::new()), 1000)?;
     let mut read: Read = Vec::new();
@@ -160,7 +161,7 @@ fn read(engine: &Engine, tenant: TenantId, shard: u16) -> Result<Read, StorageEr
     Ok(read)
 }
 
-/// A closed data directory with something of everything, and what it holds.
+/// A closed data directory with every kind of file, and its expected content.
 struct Base {
     folder: TempDir,
     dir: PathBuf,
@@ -180,7 +181,7 @@ impl Base {
         engine.flush().expect("flushed");
         engine.maintain(TimestampMs(2 * WINDOW_MS)).expect("merged");
         drop(engine);
-        // What the first life wrote is in tables now, what the second writes in RocksDB's own log.
+        // The first run's writes are in table files now; the second run's stay in RocksDB's own WAL.
         let engine = open(&dir).expect("opened");
         append(&engine, random, SERIES / 3..SERIES, 3, 12);
         engine.flush().expect("flushed");
@@ -230,7 +231,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Damages the file. Says how.
+/// Corrupts the file, and returns a description of the corruption.
 fn damage(path: &Path, random: &mut Random) -> String {
     let mut bytes = fs::read(path).expect("read");
     let at = random.below(bytes.len());
@@ -258,7 +259,7 @@ fn damage(path: &Path, random: &mut Random) -> String {
     how
 }
 
-/// How a damaged directory behaved.
+/// The engine's behaviour with a corrupt directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
     Exact,
@@ -266,7 +267,7 @@ enum Verdict {
     Unreadable,
 }
 
-/// Reads everything: what can be read is right.
+/// Reads everything, and asserts that all readable data is correct.
 fn compare(base: &Base, engine: &Engine) -> Verdict {
     let mut verdict = Verdict::Exact;
     for (tenant, shard, want) in &base.want {
@@ -291,7 +292,7 @@ fn judge(base: &Base, dir: &Path) -> Verdict {
         Err(error) => panic!("opening says {error:?}"),
         Ok(engine) => {
             let verdict = compare(base, &engine);
-            // What is damaged must not stop the flush of what is not, nor look whole after it.
+            // Corrupt data must not prevent the flush of intact data, nor appear intact afterwards.
             engine.flush().expect("flushed");
             engine.maintain(TimestampMs(100 * WINDOW_MS)).expect("merged");
             let after = compare(base, &engine);
@@ -303,7 +304,7 @@ fn judge(base: &Base, dir: &Path) -> Verdict {
                     assert_eq!(compare(base, &engine), after, "opened again");
                     verdict
                 }
-                // Rows of series that were not needed before are needed now.
+                // Series rows that were not needed before are needed now.
                 Err(StorageError::Corrupt { .. }) => Verdict::Refused,
                 Err(error) => panic!("opening again says {error:?}"),
             }
@@ -381,11 +382,11 @@ fn damage_in_a_neighbour_stops_no_flush() {
             (0..SHARDS).map(|shard| engine.select(ShardId(shard), &selection, 1000).expect("read").len());
         shards.sum::<usize>()
     };
-    // RocksDB would look into the block behind to see whether the new table overlaps it.
+    // By default, RocksDB would read the following block to see whether the new table overlaps it.
     append(&engine, random, 0..SERIES, 4, 4);
     engine.flush().expect("flushed");
     assert_eq!(before(&engine, 5), SERIES as usize / 2);
-    // And with nothing left of the file.
+    // Repeat with nothing left of the file.
     fs::write(&table, vec![0; bytes.len()]).expect("written");
     append(&engine, random, 0..SERIES, 3, 4);
     engine.flush().expect("flushed");
@@ -407,7 +408,7 @@ fn a_database_that_lost_its_end_or_all_is_refused_before_anything_is_removed() {
         };
         (rocks.clone(), of("log").expect("a log of RocksDB"), files.len())
     };
-    // RocksDB itself takes this for the torn tail of a power cut.
+    // RocksDB itself would treat this as the torn tail of a power cut.
     let (_, log, _) = copy();
     let whole = fs::read(&log).expect("read");
     for kept in [0, 1, whole.len() / 2, whole.len() - 1] {
@@ -417,7 +418,7 @@ fn a_database_that_lost_its_end_or_all_is_refused_before_anything_is_removed() {
         fs::remove_dir_all(&dir).expect("removed");
         copy();
     }
-    // It would begin anew, and remove all tables.
+    // RocksDB would create a new database and remove all tables.
     let (rocks, ..) = copy();
     fs::remove_file(rocks.join("CURRENT")).expect("removed");
     let files_before = files(&rocks);

@@ -1,8 +1,9 @@
-//! The engine: what the rest of Saturn calls.
+//! The storage engine's public interface, which the rest of Saturn calls.
 //!
-//! Invariants: an append that returned is in the log, synced (except as in `durability.rs`), and visible to every
-//! later read; an invalid request changes nothing in its shard; after an error of the log, nothing is
-//! acknowledged any more, while reads continue. This file connects the parts; each part's own file explains it.
+//! Invariants: an append that returned is in the WAL, synced (except as described in `durability.rs`), and
+//! visible to every later read. An invalid request changes nothing in its shard. After a WAL error, nothing
+//! is acknowledged any more, while reads continue. This file connects the components; each component's own
+//! file explains it.
 
 pub(crate) mod archive;
 pub(crate) mod changes;
@@ -58,7 +59,7 @@ use crate::segments::retention::Retention;
 use crate::segments::tombstones::{self, AgreedDeletions};
 use crate::wal::Ack;
 
-/// One node's data. Clones are handles to the same engine; the last one closes it.
+/// The storage engine of one node. Clones are handles to the same engine; dropping the last one closes it.
 #[derive(Clone, Debug)]
 pub struct Engine {
     inner: Arc<Inner>,
@@ -71,19 +72,19 @@ struct Inner {
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// What one batch's append left undone.
+/// The series of one batch that an append did not store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendOutcome {
     /// Indexes of series that arrived without labels and that this node does not know. Their samples are not
-    /// stored: send them again with labels (`ShardBatch::subset_with_labels`).
+    /// stored: the caller must send them again with labels (`ShardBatch::subset_with_labels`).
     pub unknown: Vec<u32>,
-    /// Indexes of new series that a limit refuses. Their samples are not stored, and sending them again will not help
-    /// soon.
+    /// Indexes of new series that a limit rejected. Their samples are not stored, and an early retry will not
+    /// help.
     pub refused: Vec<(u32, SeriesLimit)>,
 }
 
 impl Engine {
-    /// Starts the threads of a store that has its log.
+    /// Starts the background threads of a store whose WAL is running.
     pub(crate) fn start(store: Store) -> Result<Self, StorageError> {
         let store = Arc::new(store);
         store.request_flush_if_due();
@@ -95,15 +96,15 @@ impl Engine {
         Ok(Self { inner: Arc::new(Inner { store, threads: Mutex::new(threads) }) })
     }
 
-    /// Stores the batches. Resolves when the samples of every known series are in the log, synced, and
-    /// visible to reads. The result is parallel to `batches`. If all are of tenants with [`Durability::Interval`], it
-    /// resolves before they are synced.
+    /// Stores the batches. Resolves when the samples of every known series are in the WAL, synced, and
+    /// visible to reads. The result is parallel to `batches`. If all batches belong to tenants with
+    /// [`Durability::Interval`], it resolves before they are synced.
     ///
     /// If this returns an error or is dropped, any part of the batches may be stored; appending them again is
     /// harmless.
     ///
     /// # Errors
-    /// `Invalid` names what is wrong; `Overloaded` and `DiskFull` ask to try later; `Failed` and `Closed` are final.
+    /// `Invalid` describes the problem; `Overloaded` and `DiskFull` are retryable; `Failed` and `Closed` are final.
     pub async fn append(&self, batches: Vec<Arc<ShardBatch>>) -> Result<Vec<AppendOutcome>, StorageError> {
         let store = &self.inner.store;
         store.wal().check()?;
@@ -127,7 +128,7 @@ impl Engine {
                     .as_ref()
                     .map_or((&**batch, None), |screened| (&*screened.batch, Some(screened.as_of)));
                 let appended = shard.append(storable, store.wal(), store.note_limits(), room);
-                // What was stored before an error stays.
+                // Batches that were stored before an error stay stored, so their changes must be recorded.
                 if let Some(appended) = appended.inspect_err(|_| store.note_changes(&batches))? {
                     break appended;
                 }
@@ -163,12 +164,12 @@ impl Engine {
         Ok(outcomes)
     }
 
-    /// The samples of one shard's matching series, merged from memory and disk: times are ascending, unique and
-    /// within the range. Series without a sample in the range are left out. The order is that of metrics within
-    /// segments, not that of labels. Blocks.
+    /// Returns the samples of one shard's matching series, merged from memory and disk. Timestamps are
+    /// ascending, unique and within the range. Series without a sample in the range are omitted. Series are
+    /// in segment order (grouped by metric), not in label order. Blocks.
     ///
     /// # Errors
-    /// `TooManySeries` if more than `series_max` series match; `Corrupt` if stored data is damaged.
+    /// `TooManySeries` if more than `series_max` series match; `Corrupt` if stored data is corrupt.
     pub fn select(
         &self,
         shard: ShardId,
@@ -178,12 +179,12 @@ impl Engine {
         self.select_stream(shard, selection, ReadLimits { series_max, bytes_max: u64::MAX })?.collect()
     }
 
-    /// [`Engine::select`], one series after the other: each call of `next` reads one, which then belongs to the
-    /// caller. A series contains all samples that were acknowledged before this call, and possibly later ones, so
-    /// one series may be more recent than another. Blocks, as does each `next`.
+    /// Streaming version of [`Engine::select`]: each call of `next` reads one series. A series contains all
+    /// samples that were acknowledged before this call, and possibly later ones, so one series may be more
+    /// recent than another. Blocks, as does each `next`.
     ///
     /// # Errors
-    /// `TooManySeries` at once. Instead of a series, and then nothing follows: `TooManyBytes`, `Corrupt`.
+    /// `TooManySeries` immediately. The stream itself may end with `TooManyBytes` or `Corrupt`.
     pub fn select_stream(
         &self,
         shard: ShardId,
@@ -193,18 +194,19 @@ impl Engine {
         read::stream(&self.inner.store, shard, selection, &limits, None)
     }
 
-    /// About how many series and samples a selection has in a shard. Reads the index, and no samples but a few in memory. Blocks.
+    /// Estimates the number of series and samples of a selection in a shard. Reads the index, and only a few
+    /// in-memory samples. Blocks.
     ///
     /// # Errors
-    /// `Corrupt` if stored data is damaged.
+    /// `Corrupt` if stored data is corrupt.
     pub fn estimate(&self, shard: ShardId, selection: &Selection) -> Result<Estimate, StorageError> {
         read::estimate(&self.inner.store, shard, selection)
     }
 
-    /// [`Engine::select_stream`] of those of the series that have one of these fingerprints.
+    /// Like [`Engine::select_stream`], but only for the matching series that have one of these fingerprints.
     ///
     /// # Errors
-    /// As there.
+    /// As with [`Engine::select_stream`].
     pub fn select_some(
         &self,
         shard: ShardId,
@@ -215,8 +217,8 @@ impl Engine {
         read::stream(&self.inner.store, shard, selection, &limits, Some(some))
     }
 
-    /// The fingerprints of a shard's matching series, and what [`SeriesColumns::digest`] makes of their samples in the range.
-    /// Blocks.
+    /// Returns the fingerprint of each matching series in a shard, with the [`SeriesColumns::digest`] of its
+    /// samples in the range. Blocks.
     ///
     /// # Errors
     /// As with [`Engine::select_stream`].
@@ -229,12 +231,12 @@ impl Engine {
         read::digests(&self.inner.store, shard, selection, &limits)
     }
 
-    /// The label sets of one shard's series that match and have samples in the range, or on disk in the same 2 h
-    /// window, or the same day if that is over. If the range reaches the present, all series in memory are in it, as in
-    /// Prometheus. At most `limit`, and whether there are more.
+    /// Lists up to `limit` label sets of one shard's matching series that have samples in the range. On disk,
+    /// the range is rounded to 2 h windows, or to whole days for days that have ended. If the range reaches
+    /// the present, it includes all series in memory, as in Prometheus.
     ///
     /// # Errors
-    /// As with [`Engine::select`], as for the other listings.
+    /// As with [`Engine::select`]. The same applies to the other listing methods.
     pub fn series(
         &self,
         shard: ShardId,
@@ -244,7 +246,7 @@ impl Engine {
         labels::series(&self.inner.store, shard, selection, limit)
     }
 
-    /// The label names of those series (see [`Engine::series`]) of several shards.
+    /// Lists the label names of the matching series (see [`Engine::series`]) in several shards.
     pub fn label_names(
         &self,
         shards: &[ShardId],
@@ -254,7 +256,7 @@ impl Engine {
         labels::label_names(&self.inner.store, shards, selection, limit)
     }
 
-    /// The values that label `name` has on those series (see [`Engine::series`]) of several shards.
+    /// Lists the values of label `name` on the matching series (see [`Engine::series`]) in several shards.
     pub fn label_values(
         &self,
         shards: &[ShardId],
@@ -265,8 +267,8 @@ impl Engine {
         labels::label_values(&self.inner.store, shards, selection, name, limit)
     }
 
-    /// The number of series per label of the tenant, among the series of these shards in memory; each list has
-    /// its `top` entries. Blocks.
+    /// Computes cardinality statistics of the tenant's in-memory series in these shards. Each list holds its
+    /// `top` entries. Blocks.
     pub fn cardinality(
         &self,
         tenant: &TenantId,
@@ -277,19 +279,19 @@ impl Engine {
         labels::cardinality(&self.inner.store, tenant, shards, counted, top)
     }
 
-    /// The tenants that have series in a shard, and how many of them are in memory.
+    /// The tenants that have series in a shard, each with its number of in-memory series.
     pub fn series_by_tenant(&self, shard: ShardId) -> Vec<(TenantId, u64)> {
         let Some(shard) = self.inner.store.known_shard(shard) else { return Vec::new() };
         let index = shard.index.read();
         index.tenants().map(|tenant| (tenant.tenant.clone(), tenant.all().len())).collect()
     }
 
-    /// How many hosts the tenant's series in memory are from (`SeriesLimits::hosts`).
+    /// The number of distinct hosts among the tenant's in-memory series (`SeriesLimits::hosts`).
     pub fn hosts(&self, tenant: &TenantId) -> u64 {
         self.inner.store.dictionary.tenant(tenant).hosts()
     }
 
-    /// The exemplars of one shard's series that match, in the selection's range.
+    /// The exemplars of one shard's matching series within the selection's range.
     pub fn exemplars(&self, shard: ShardId, selection: &Selection) -> Vec<SeriesExemplars> {
         let Some(shard) = self.inner.store.known_shard(shard) else { return Vec::new() };
         let Selection { tenant, matchers, start, end, windows: _ } = selection;
@@ -297,7 +299,8 @@ impl Engine {
         notes.exemplars(tenant, matchers, (*start, *end))
     }
 
-    /// The metadata of the tenant's metrics, or of one of them, that one shard has: of at most `limit` metrics.
+    /// The metadata that one shard has for the tenant's metrics, or for one metric. Covers at most `limit`
+    /// metrics.
     pub fn metadata(
         &self,
         shard: ShardId,
@@ -310,15 +313,16 @@ impl Engine {
         Listed { items, truncated }
     }
 
-    /// Moves what is in memory to RocksDB and removes the log that is not needed any more. Blocks.
+    /// Writes the head to RocksDB and removes the WAL files that are no longer needed. Blocks.
     pub fn flush(&self) -> Result<(), StorageError> {
         flush::flush(&self.inner.store)
     }
 
     /// Deletes the current samples of the tenant's matching series in the selection's range, in all shards of
-    /// this node. When this returns, the deletion is durable and every read sees it; later merges free the space.
-    /// Samples that are appended after it returned stay, whatever their time; some of those that are appended
-    /// while it runs are deleted for good. Returns the number of affected series. Blocks.
+    /// this node. When this returns, the deletion is durable and every read sees it; later compactions free
+    /// the space. Samples that are appended after it returned stay, regardless of their timestamp; samples
+    /// that are appended while it runs may be deleted permanently. Returns the number of affected series.
+    /// Blocks.
     ///
     /// # Errors
     /// `Invalid` if the range is empty; otherwise the errors of a flush, and then nothing is deleted.
@@ -326,8 +330,8 @@ impl Engine {
         tombstones::delete(&self.inner.store, selection)
     }
 
-    /// Carries out deletions that the replicas of shards have agreed on, as [`Engine::delete_series`] does, all
-    /// at once. Durably stores the last one of each shard: [`Engine::deleted_through`]. Blocks.
+    /// Applies deletions that the replicas of shards have agreed on, as [`Engine::delete_series`] does, all
+    /// at once. Durably stores the number of each shard's last deletion: [`Engine::deleted_through`]. Blocks.
     ///
     /// # Errors
     /// As [`Engine::delete_series`].
@@ -335,33 +339,34 @@ impl Engine {
         tombstones::delete_agreed(&self.inner.store, agreed)
     }
 
-    /// A name for the time since this engine was opened, and how long that is. Reads that begin now see all changes before.
+    /// The current read position: an ID for this run of the engine, and the time since it was opened. Reads
+    /// that begin now see all earlier changes.
     pub fn moment(&self) -> (u64, Duration) {
         let changes = &self.inner.store.changes;
         (changes.process(), changes.now())
     }
 
-    /// From which time on samples of the tenant have come or gone since a moment of this engine; the beginning of time, if that is
-    /// not known. `None`: none have.
+    /// The earliest timestamp at which samples of the tenant were added or removed since a read position of
+    /// this engine. Returns the minimum timestamp if that is unknown, and `None` if nothing changed.
     pub fn changed_since(&self, tenant: &TenantId, moment: Duration) -> Option<TimestampMs> {
         self.inner.store.changes.since(tenant, moment).map(TimestampMs)
     }
 
-    /// The number of the last agreed deletion that this node has carried out in a shard; 0 before the first.
+    /// The number of the last agreed deletion that this node has applied to a shard; 0 before the first.
     pub fn deleted_through(&self, shard: ShardId) -> u64 {
         self.inner.store.known_shard(shard).map_or(0, |shard| shard.deleted_through())
     }
 
-    /// Rewrites the windows with tombstones, which frees the space of deleted samples now instead of with a later
-    /// merge. Blocks for as long as that takes.
+    /// Rewrites the windows with tombstones, which frees the space of deleted samples now instead of in a
+    /// later compaction. Blocks until that is done.
     ///
     /// # Errors
-    /// `Unavailable` on IO errors: it may work later. Damaged windows are reported and skipped.
+    /// `Unavailable` on IO errors; a retry may succeed. Corrupt windows are reported and skipped.
     pub fn clean_tombstones(&self) -> Result<(), StorageError> {
         maintenance::clean(&self.inner.store)
     }
 
-    /// Sets the retention and durability of tenants, and how many series they may have.
+    /// Sets the retention, durability and series limits of all tenants.
     pub fn set_tenants(
         &self,
         retention: Retention,
@@ -377,11 +382,11 @@ impl Engine {
         }
     }
 
-    /// Does the background work as if the time were `now`: drops expired samples, and merges where there are too
+    /// Runs maintenance as if the time were `now`: drops expired samples, and compacts where there are too
     /// many segments. Blocks.
     ///
     /// # Errors
-    /// `Unavailable` on IO errors: it may work later. Damaged windows are reported and skipped.
+    /// `Unavailable` on IO errors; a retry may succeed. Corrupt windows are reported and skipped.
     pub fn maintain(&self, now: TimestampMs) -> Result<(), StorageError> {
         maintenance::maintain(&self.inner.store, now.0)
     }
@@ -396,21 +401,22 @@ impl Engine {
         if store.maintenance_stop.is_stopping() { Err(StorageError::Closed) } else { Ok(()) }
     }
 
-    /// Reads all data on disk and verifies its checksums, no faster than the options allow. Returns the damage;
-    /// merges skip damaged windows from then on. Only one runs at a time; a second one waits. Blocks.
+    /// Reads all data on disk and verifies its checksums, at the rate that the options allow. Returns a
+    /// report of any corruption; later compactions skip corrupt windows. Only one scrub runs at a time; a
+    /// second one waits. Blocks.
     ///
     /// # Errors
-    /// `Unavailable` on IO errors, `Closed` when the engine is closed meanwhile. Damage is no error.
+    /// `Unavailable` on IO errors, `Closed` if the engine is closed meanwhile. Corruption is not an error.
     pub fn scrub(&self) -> Result<CheckReport, StorageError> {
         scrub::scrub(&self.inner.store)
     }
 
-    /// A digest of the shard's samples in the 2 h window that begins at `window_start`: equal samples give equal
-    /// digests on every node, however they got there. It has 256 buckets by the fingerprint's highest byte.
-    /// Blocks.
+    /// Computes a digest of the shard's samples in the 2 h window that begins at `window_start`. Equal
+    /// samples give equal digests on every node, regardless of how they were written. The digest has 256
+    /// buckets, selected by the fingerprint's highest byte. Blocks.
     ///
     /// # Errors
-    /// `Invalid` if no window begins there; `Corrupt` if stored data is damaged.
+    /// `Invalid` if no window begins there; `Corrupt` if stored data is corrupt.
     pub fn digest(&self, shard: ShardId, window_start: TimestampMs) -> Result<[u64; 256], StorageError> {
         self.digest_until(shard, window_start, TimestampMs(i64::MAX))
     }
@@ -430,8 +436,8 @@ impl Engine {
         Ok(digests.swap_remove(0))
     }
 
-    /// As [`Engine::digest_until`], one for each slice of the window: where two replicas differ in it. `slice_ms` must
-    /// divide the window.
+    /// Like [`Engine::digest_until`], with one digest per time slice of the window, to locate differences
+    /// between two replicas. `slice_ms` must divide the window.
     ///
     /// # Errors
     /// Those of [`Engine::digest`].
@@ -451,26 +457,28 @@ impl Engine {
         digest::digest(&self.inner.store, shard, window, until, slice_ms)
     }
 
-    /// A digest of a whole day, which is the same before and after downsampling. Blocks.
+    /// Computes a digest of a whole day, which is the same before and after downsampling. Blocks.
     ///
     /// # Errors
-    /// `Invalid` if no day begins there; `Corrupt` if stored data is damaged.
+    /// `Invalid` if no day begins there; `Corrupt` if stored data is corrupt.
     pub fn day_digest(&self, shard: ShardId, day: TimestampMs) -> Result<DayDigest, StorageError> {
         day_digest::of(&self.inner.store, shard, day)
     }
 
-    /// The days of which the shard has something on disk, ascending. Looks at no sample.
+    /// The state of each day for which the shard has data on disk, ascending. Reads no samples.
     pub fn days(&self, shard: ShardId) -> Vec<DayState> {
         let Some(shard) = self.inner.store.known_shard(shard) else { return Vec::new() };
         days::states(&shard.segments_and_tombstones().0, &shard.kept_segments())
     }
 
-    /// From now on, a day is downsampled only once the replicas agree on it. To be called once.
+    /// Sets the replica check: from now on, a day is downsampled only after the replicas agree on it. Call
+    /// this once.
     pub fn use_replicas(&self, replicas: Arc<dyn Replicas>) {
         let _ = self.inner.store.replicas.set(replicas);
     }
 
-    /// From now on, samples of days go only once an archive has them, and are read there. To be called once.
+    /// Sets the archive: from now on, raw samples are dropped only after the archive has them, and are then
+    /// read from it. Call this once.
     pub fn use_archive(&self, archive: Arc<dyn Archive>) {
         let _ = self.inner.store.archive.set(archive);
         self.look_at_retention();
@@ -481,32 +489,35 @@ impl Engine {
         read::needs_archive(&self.inner.store, selection)
     }
 
-    /// The first day from `from` on of which the shard has all samples of some series on this disk.
+    /// The first day from `from` on for which the shard has a compacted segment of raw samples on this disk.
     pub fn first_whole_day(&self, shard: ShardId, from: TimestampMs) -> Option<TimestampMs> {
         let (segments, _) = self.inner.store.known_shard(shard)?.segments_and_tombstones();
         let days = segments.iter().filter(|day| day.span == Span::Day && !day.is_thinned);
         days.map(|day| TimestampMs(day.key.window.start())).filter(|day| *day >= from).min()
     }
 
-    /// How full the disk of the data directory is.
+    /// The used percentage of the disk that holds the data directory.
     pub fn disk_used_percent(&self) -> u64 {
         self.inner.store.disk.used_percent()
     }
 
-    /// What the archive has, or which days it wants to release, has changed.
+    /// Makes retention check all shards again. Call this when the archive's content or its early eviction
+    /// boundary has changed.
     pub fn look_at_retention(&self) {
         self.inner.store.settled.lock().clear();
     }
 
-    /// What is known of the shard's samples between two times without reading them: sums of what came lately, and hashes of the 2 h windows
-    /// that were read as a whole for a digest and have not changed since, up to the first other one.
+    /// Returns the hashes that are available for a time range of the shard without reading samples: the sums
+    /// of recent writes, and the hashes of 2 h windows that are unchanged since their last full digest, up to
+    /// the first window without one.
     pub fn known(&self, shard: ShardId, from: TimestampMs, to: TimestampMs) -> Known {
         let store = &self.inner.store;
         let lately = store.known_shard(shard).map(|shard| shard.lately(from.0, to.0)).unwrap_or_default();
         Known { windows: store.known_windows.hashes(shard, (from.0, to.0)), lately }
     }
 
-    /// The time before which a replica that knows this has the same samples of the shard from the first time on, as far as both know it.
+    /// Compares another replica's hashes with this node's. Returns the time before which both provably have
+    /// the same samples, starting at `from`.
     pub fn same_before(
         &self,
         shard: ShardId,
@@ -522,16 +533,16 @@ impl Engine {
         by_sums.max(by_windows).map(TimestampMs)
     }
 
-    /// A snapshot of the shard, for another replica: see [`ShardSnapshot`]. The samples in memory are copied,
-    /// under the shard's lock; table files stay until the snapshot is dropped. Blocks while a flush or merge
-    /// runs. An unknown shard is empty.
+    /// Takes a snapshot of the shard for another replica: see [`ShardSnapshot`]. The in-memory samples are
+    /// copied under the shard's lock; table files stay until the snapshot is dropped. Blocks while a flush or
+    /// compaction runs. An unknown shard is empty.
     pub fn snapshot(&self, shard: ShardId) -> ShardSnapshot<'_> {
         snapshot::snapshot(&self.inner.store, shard)
     }
 
-    /// Imports the export of another replica, or old samples in bulk, into new segments; memory and log are not
-    /// touched. See [`Importer::ingest`]. `deleted_through`: [`Engine::deleted_through`] of the sender; nothing
-    /// is imported while this shard's value differs. Blocks.
+    /// Returns an importer that writes another replica's export, or a backfill, into new segments, bypassing
+    /// the head and the WAL. See [`Importer::ingest`]. `deleted_through` is the source's
+    /// [`Engine::deleted_through`]; nothing is imported while this shard's value differs. Blocks.
     ///
     /// # Errors
     /// `Corrupt` if the rows of the shard's series cannot be read.
@@ -539,14 +550,15 @@ impl Engine {
         import::importer(&self.inner.store, shard, deleted_through)
     }
 
-    /// The exemplars and metadata that the shard has now, in pieces of about `chunk_bytes`, for another replica
-    /// ([`Importer::ingest_notes`]). Those of one series may be in several.
+    /// Exports the shard's current exemplars and metadata in chunks of about `chunk_bytes`, for another
+    /// replica ([`Importer::ingest_auxiliary`]). The exemplars of one series may span several chunks.
     pub fn export_notes(&self, shard: ShardId, chunk_bytes: usize) -> Vec<ExportedNotes> {
         let Some(known) = self.inner.store.known_shard(shard) else { return Vec::new() };
         known.notes.lock().export(shard, chunk_bytes)
     }
 
-    /// First milliseconds of the windows of which the shard may have samples on disk, ascending. Looks at no sample.
+    /// The start times of the windows in which the shard may have samples on disk, ascending. Reads no
+    /// samples.
     pub fn windows_on_disk(&self, shard: ShardId) -> Vec<TimestampMs> {
         let Some(shard) = self.inner.store.known_shard(shard) else { return Vec::new() };
         let (segments, _) = shard.segments_and_tombstones();
@@ -554,45 +566,49 @@ impl Engine {
         windows.map(|window| TimestampMs(window.start())).collect()
     }
 
-    /// The windows of the shard that may have got samples since a marker of this data directory, and the marker of this moment. Markers
-    /// hold across restarts; 0 is the beginning. Reads only samples in memory. Blocks while a flush runs.
+    /// Returns the shard's windows that may have received samples since the marker `since`, and the current
+    /// marker. Markers belong to this data directory and survive restarts; 0 means the beginning. Reads only
+    /// in-memory samples. Blocks while a flush runs.
     pub fn changed_windows(&self, shard: ShardId, since: u64) -> (Vec<TimestampMs>, u64) {
-        // One more, so that 0 is never a marker.
+        // Add one, so that 0 is never a marker.
         let marker = *self.inner.store.next_segment.lock() + 1;
-        // A marker from the future is one of a directory that this one has replaced.
+        // A marker from the future belongs to a data directory that this one has replaced.
         let first_segment = if since > marker { 0 } else { since.saturating_sub(1) };
         (self.snapshot(shard).windows_from(first_segment), marker)
     }
 
-    /// Whether this node has anything of the shard that [`Engine::drop_shards`] would remove: series, or samples. Looks
-    /// at no sample.
+    /// Whether this node has any series or samples of the shard that [`Engine::drop_shards`] would remove.
+    /// Reads no samples.
     pub fn holds_shard(&self, shard: ShardId) -> bool {
         self.inner.store.known_shard(shard).is_some_and(|shard| shard.holds_anything())
     }
 
-    /// Removes everything that this node has of these shards: samples, series, exemplars, metadata, deletions.
-    /// When this returns, that is durable; merges free the space, at the latest when retention drops it. Data
-    /// that is appended or imported later is kept as in a new shard. Flushes all shards once, before. Blocks.
+    /// Removes all data of these shards from this node: samples, series, exemplars, metadata and tombstones.
+    /// The removal is durable when this returns; compactions free the space, or retention at the latest. Data
+    /// that is appended or imported later is kept as in a new shard. Flushes all shards once beforehand.
+    /// Blocks.
     ///
     /// # Errors
-    /// Those of a flush, `Unavailable` on IO errors: call it again. Each shard is whole or gone then, nothing between.
+    /// Those of a flush, and `Unavailable` on IO errors: call it again. Each shard is then either intact or
+    /// completely removed.
     pub fn drop_shards(&self, shards: &[ShardId]) -> Result<(), StorageError> {
         drop_shard::drop_shards(&self.inner.store, shards)
     }
 
-    /// The durable position of the log: everything acknowledged (except as in [`Durability::Interval`]) is before
-    /// it. It grows for as long as the directory exists, with every append and every time the engine is opened.
+    /// The durable position of the WAL: everything acknowledged (except with [`Durability::Interval`]) is
+    /// before it. It grows over the lifetime of the directory, with every append and every time the engine is
+    /// opened.
     pub fn durable_position(&self) -> LogPosition {
         self.inner.store.wal().durable_position()
     }
 
-    /// [`Engine::durable_position`] when the engine was opened: the end of the log on the disk. If an earlier run
-    /// had a larger one, the disk has lost acknowledged data.
+    /// The [`Engine::durable_position`] at the time the engine was opened: the end of the WAL on disk. If an
+    /// earlier run had a larger position, the disk has lost acknowledged data.
     pub fn recovered_position(&self) -> LogPosition {
         self.inner.store.wal().recovered_position()
     }
 
-    /// The engine's figures now.
+    /// The engine's current statistics.
     pub fn stats(&self) -> EngineStats {
         let store = &self.inner.store;
         let shards = store.shards.read();
@@ -610,19 +626,19 @@ impl Engine {
         }
     }
 
-    /// Why appends are refused now, if they are: `Failed`, `Closed`, `Overloaded` or `DiskFull`.
+    /// The reason why appends are currently rejected, if any: `Failed`, `Closed`, `Overloaded` or `DiskFull`.
     pub fn refusal(&self) -> Option<StorageError> {
         let store = &self.inner.store;
         store.wal().check().and_then(|()| store.check_load()).and_then(|()| store.check_disk()).err()
     }
 
-    /// Whether the engine must be reopened to work fully again, because a write to the log or to the database has
-    /// failed.
+    /// Whether the engine must be reopened to work fully again, because a write to the WAL or to the database
+    /// has failed.
     pub fn has_stopped(&self) -> bool {
         self.inner.store.wal().check().is_err() || self.inner.store.rocks.has_failed()
     }
 
-    /// How long the data directory takes for a small write and an fdatasync, the file's creation not counted.
+    /// Measures a small write and an fdatasync in the data directory, excluding the creation of the file.
     /// Blocks.
     pub fn measure_fsync(&self) -> Result<Duration, StorageError> {
         let path = temporary_dir(&self.inner.store.options.dir).join("fsync-probe");
@@ -640,10 +656,11 @@ impl Engine {
         probe(&path).map_err(|e| StorageError::io("measure fdatasync with", &path, e))
     }
 
-    /// Stops accepting, makes what was accepted durable, and ends the threads. Idempotent; reads go on. Blocks.
+    /// Stops accepting writes, makes the accepted ones durable, and stops the threads. Idempotent; reads
+    /// continue. Blocks.
     ///
     /// # Errors
-    /// `Failed` if the log failed at any time.
+    /// `Failed` if the WAL failed at any time.
     pub fn close(&self) -> Result<(), StorageError> {
         self.inner.close()
     }
@@ -664,7 +681,7 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // An error was logged when it occurred.
+        // Any error was logged when it occurred.
         let _ = self.close();
     }
 }
@@ -676,21 +693,22 @@ impl Engine {
     }
 }
 
-/// Niceness of the engine's threads: whoever waits for an answer comes first, also where that is being made by nice threads.
+/// Niceness of the engine's background threads. Requests take priority, even those that run on threads with a
+/// lowered priority themselves.
 const NICENESS: i32 = 10;
 
 /// Starts a thread of the engine.
 fn spawn(store: &Arc<Store>, name: &str, run: fn(&Store)) -> Result<JoinHandle<()>, StorageError> {
     let own = Arc::clone(store);
     let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
-        // Of this thread. If the system refuses, all threads share the time alike.
+        // This affects only the current thread. If the call fails, all threads get equal shares of CPU time.
         let _ = rustix::process::setpriority_process(None, NICENESS);
         run(&own);
     });
     thread.map_err(|e| StorageError::io("start a thread for", &store.options.dir, e))
 }
 
-/// Whether a batch makes sense by itself.
+/// Validates a batch on its own, without reference to stored data.
 fn check(batch: &ShardBatch) -> Result<(), StorageError> {
     let invalid = |reason: String| Err(StorageError::Invalid { reason });
     if !batch.is_consistent() {
@@ -718,7 +736,7 @@ fn check(batch: &ShardBatch) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// The labels of the series that were refused.
+/// The labels of the rejected series.
 fn labels_of<'a>(
     batch: &'a ShardBatch,
     refused: &'a [(u32, SeriesLimit)],
@@ -729,10 +747,10 @@ fn labels_of<'a>(
     })
 }
 
-/// What the series of an exemplar takes in the log, roughly.
+/// Approximate WAL size of the series that an exemplar belongs to.
 const EXEMPLAR_SERIES_BYTES: usize = 200;
 
-/// Roughly how large the batch's log record will be.
+/// Estimates the size of the batch's WAL record.
 fn record_bytes_estimate(batch: &ShardBatch) -> usize {
     let labels: usize = batch.labels.iter().map(|(_, labels)| labels.as_encoded().len() + 24).sum();
     let notes = batch.notes_bytes() + batch.exemplars.len() * EXEMPLAR_SERIES_BYTES;

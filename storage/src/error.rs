@@ -1,4 +1,4 @@
-//! The errors of the storage, by what the caller can do about them.
+//! Storage errors, classified by what the caller can do about them.
 
 use std::error::Error;
 use std::io;
@@ -16,7 +16,7 @@ pub enum StorageError {
     /// The request is invalid. Sending it again will not help.
     #[error("invalid request: {reason}")]
     Invalid {
-        /// What is wrong, naming the series or field.
+        /// The problem, naming the series or field.
         reason: String,
     },
     /// More series match than the caller allows. Narrow the selection.
@@ -42,7 +42,7 @@ pub enum StorageError {
              the limit of {max}; try again later"
     )]
     Overloaded {
-        /// Bytes of the head now.
+        /// The current size of the head in bytes.
         bytes: u64,
         /// The limit.
         max: u64,
@@ -63,11 +63,11 @@ pub enum StorageError {
     InUse {
         /// The data directory.
         dir: PathBuf,
-        /// RocksDB's words.
+        /// RocksDB's error.
         #[source]
         source: Cause,
     },
-    /// A write to the log failed earlier, or a background thread died. Unacknowledged writes may be lost, and
+    /// A write to the WAL failed earlier, or a background thread died. Unacknowledged writes may be lost, and
     /// nothing is acknowledged any more until the process restarts. Reads continue.
     #[error("the storage stopped accepting writes after an error, until this node restarts")]
     Failed {
@@ -75,23 +75,23 @@ pub enum StorageError {
         #[source]
         source: Arc<io::Error>,
     },
-    /// The disk or RocksDB refused this one operation; it may work later.
+    /// The disk or RocksDB failed this one operation; a retry may succeed.
     #[error("cannot {action}")]
     Unavailable {
-        /// What was tried, with the path.
+        /// The attempted operation, with the path.
         action: String,
         /// Why it failed.
         #[source]
         source: Cause,
     },
-    /// Stored data is damaged. It must be repaired from another replica.
+    /// Stored data is corrupt. It must be repaired from another replica.
     #[error("corrupt data in {} at byte {offset}: {reason}", path.display())]
     Corrupt {
-        /// The damaged file, or the database's folder.
+        /// The corrupt file, or the database's directory.
         path: PathBuf,
-        /// Where in the file; 0 if unknown.
+        /// The offset in the file; 0 if unknown.
         offset: u64,
-        /// What was found.
+        /// Description of the corruption.
         reason: String,
     },
     /// The engine was closed.
@@ -100,7 +100,7 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Adds to a report of damage whose data it is.
+    /// Adds the labels of the affected series to a corruption error.
     pub(crate) fn of_series(mut self, labels: &Labels) -> Self {
         if let Self::Corrupt { reason, .. } = &mut self {
             reason.push_str(&format!(", series {labels}"));

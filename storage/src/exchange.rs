@@ -1,4 +1,4 @@
-//! What replicas compare, give each other and drop.
+//! Data exchange with replicas and the archive: digests, snapshots, imports, and dropping shards.
 
 pub(crate) mod archived;
 pub(crate) mod day_digest;

@@ -1,16 +1,16 @@
-//! Stores the logs and states of many small replicated state machines in one database, with one fsync for all
-//! concurrent writes.
+//! Raft log storage: holds the logs and states of many small replicated state machines in one database, with
+//! one fsync for all concurrent writes.
 //!
-//! A group is a number; this module does not know the meaning of its entries. All writes go through one thread:
-//! it takes the waiting writes of all groups, writes them as one batch, and syncs once if any of them needs that.
-//! Writes become visible and durable in the order of their submission, so a write without a sync is durable as
-//! soon as a later one is.
+//! A group is a number; this module does not know the meaning of its entries. All writes go through one
+//! thread: it takes the waiting writes of all groups, writes them as one batch, and syncs once if any of them
+//! needs that. Writes become visible and durable in the order of their submission, so a write without a sync
+//! is durable as soon as a later one is.
 //!
 //! ```text
 //! key                                            value
-//! group u32 BE, 0x00, name u8                    bytes of the owner
+//! group u32 BE, 0x00, name u8                    bytes defined by the caller
 //! group u32 BE, 0x01, index u64 BE               one entry of the group's log
-//! group u32 BE, 0x02, key                        one row of the group's state
+//! group u32 BE, 0x02, key                        one entry of the group's key-value store
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -23,11 +23,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::error::StorageError;
 
-/// Writes that may wait for the thread.
+/// Maximum number of writes queued for the writer thread.
 const WAITING_MAX: usize = 4096;
-/// Most writes of one batch.
+/// Maximum number of writes in one batch.
 const BATCH_MAX: usize = 1024;
-/// Size of a memtable: logs are short, and purged.
+/// Size of a memtable. It is small because logs are short and are purged.
 const MEMTABLE_BYTES: usize = 8 << 20;
 
 const VALUE: u8 = 0;
@@ -37,27 +37,27 @@ const ROW: u8 = 2;
 /// A key and its value.
 pub type KeyValue = (Vec<u8>, Vec<u8>);
 
-/// Whether a write is answered only when it is on the disk.
+/// Whether a write completes only after it is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durable {
-    /// It is.
+    /// The write is synced before it completes.
     Now,
-    /// It becomes durable with a later write, at the latest when the log is closed.
+    /// The write becomes durable with a later write, at the latest when the log is closed.
     Later,
 }
 
 /// A part of a write. The parts of one write take effect together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Sets a value of the group.
+    /// Sets a named value of the group.
     Value(u8, Vec<u8>),
-    /// Appends, or replaces, the entry at an index.
+    /// Appends or replaces the log entry at an index.
     Entry(u64, Vec<u8>),
-    /// Removes the entries from an index (inclusive) to another (exclusive).
+    /// Removes the log entries from one index (inclusive) to another (exclusive).
     RemoveEntries(u64, u64),
-    /// Sets the row with a key, or removes it.
+    /// Sets or removes an entry of the group's key-value store.
     Row(Vec<u8>, Option<Vec<u8>>),
-    /// Removes all rows.
+    /// Removes all entries of the group's key-value store.
     RemoveRows,
 }
 
@@ -68,13 +68,14 @@ struct Write {
     done: oneshot::Sender<Result<(), Arc<rocksdb::Error>>>,
 }
 
-/// See the module's description. Dropping it ends the thread after the submitted writes.
+/// The database with the logs and states of all Raft groups of a node. Dropping it stops the writer thread
+/// after the submitted writes.
 pub struct GroupLog {
     db: Arc<DB>,
     path: PathBuf,
     writes: Option<mpsc::Sender<Write>>,
     thread: Option<JoinHandle<()>>,
-    /// Set when a write failed: RocksDB may refuse all further ones then.
+    /// Set when a write failed, because RocksDB may then reject all further writes.
     has_failed: Arc<AtomicBool>,
 }
 
@@ -97,10 +98,10 @@ fn entry_key(group: u32, index: u64) -> Vec<u8> {
 }
 
 impl GroupLog {
-    /// Opens the database at `path`, or makes a new one.
+    /// Opens the database at `path`, or creates it.
     ///
     /// # Errors
-    /// `Unavailable` if RocksDB cannot open it: it is damaged, or in use.
+    /// `Unavailable` if RocksDB cannot open it because it is corrupt or in use.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         let mut options = Options::default();
         options.create_if_missing(true);
@@ -127,10 +128,10 @@ impl GroupLog {
         self.has_failed.load(Ordering::Acquire)
     }
 
-    /// Applies the changes, in this order, all or none; returns when they are visible, and durable if asked for.
+    /// Applies the changes atomically and in order. Returns when they are visible, and durable if requested.
     ///
     /// # Errors
-    /// `Unavailable` if RocksDB refuses. Earlier writes may then be lost as well: write nothing more.
+    /// `Unavailable` if RocksDB fails. Earlier writes may then be lost as well, so the caller must stop writing.
     pub async fn write(
         &self,
         group: u32,
@@ -152,7 +153,7 @@ impl GroupLog {
         self.db.get(key(group, VALUE, &[name])).map_err(|e| error_at(&self.path, "read", e))
     }
 
-    /// The entries from an index (inclusive) to another (exclusive) that there are, ascending.
+    /// The existing log entries from one index (inclusive) to another (exclusive), ascending.
     ///
     /// # Errors
     /// `Unavailable` if they cannot be read.
@@ -182,7 +183,7 @@ impl GroupLog {
         Ok(index_of(group, &key).map(|index| (index, value.into_vec())))
     }
 
-    /// The rows whose keys begin with `prefix`, ascending.
+    /// The entries of the group's key-value store whose keys begin with `prefix`, ascending.
     ///
     /// # Errors
     /// `Unavailable` if they cannot be read.
@@ -224,7 +225,7 @@ impl Drop for GroupLog {
     fn drop(&mut self) {
         drop(self.writes.take());
         if let Some(thread) = self.thread.take() {
-            // It has no more to say than what its writers were told.
+            // The thread has already reported any errors to the writers.
             let _ = thread.join();
         }
     }

@@ -1,4 +1,4 @@
-//! The samples in memory, and the index of the series there.
+//! The head: the samples in memory, and the index of their series.
 
 pub(crate) mod activity;
 pub(crate) mod copy;

@@ -1,4 +1,4 @@
-//! Lists series and labels, with limits, and counts the series of each label.
+//! Series and label listings with limits, and cardinality statistics.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -15,10 +15,11 @@ use crate::error::StorageError;
 use crate::head::shard::Shard;
 use crate::segments::past::{self, Absent};
 
-/// A selection that ends so short a time ago reaches the present: every series in memory is in it.
+/// A selection that ends at most this long ago reaches the present, and includes every series in memory.
 const PRESENT_MS: i64 = 5 * 60_000;
 
-/// The series that match and may have samples in the range, and those of them that are not in memory by day.
+/// The matching series of a shard that may have samples in the range. `days` groups those that are not in
+/// memory by day.
 struct Present {
     shard: Arc<Shard>,
     ordinals: RoaringBitmap,
@@ -56,7 +57,8 @@ pub(crate) fn series(
     let Some(present) = Present::find(store, shard, selection)? else {
         return Ok(Listed::nothing());
     };
-    // A series that was away for a while has several ordinals: a few more than the limit may be needed.
+    // A series that was evicted and came back has several ordinals, so a few more than the limit may be
+    // needed.
     let mut seen = HashSet::new();
     let mut items = Vec::new();
     let mut left = present.ordinals;
@@ -87,7 +89,7 @@ pub(crate) fn label_names(
         };
         let index = shard.index.read();
         match index.tenant(&selection.tenant) {
-            // All series are wanted: their names are known without looking at any.
+            // All series are selected, so the symbol table gives their names without a scan.
             Some(tenant) if selection.matchers.is_empty() && tenant.all().is_subset(&ordinals) => {
                 tenant.symbols.add_all_names(&mut names);
             }
@@ -113,7 +115,7 @@ pub(crate) fn label_values(
     name: &str,
     limit: usize,
 ) -> Result<Listed<String>, StorageError> {
-    // Most values occur in many shards, and are looked for only until one has them.
+    // Most values occur in many shards, so each is only searched until one shard has it.
     let mut open = store.dictionary.tenant(&selection.tenant).values(name);
     let mut values = BTreeSet::new();
     for shard in shards {
@@ -146,7 +148,7 @@ pub(crate) fn cardinality(
     let shards = shards.iter().filter_map(|shard| store.known_shard(*shard));
     let shards: Vec<Counted> = shards.map(|shard| Counted::new(shard, tenant, counted)).collect();
     let mut found = Cardinality { refused: store.refused.of(tenant, top), ..Cardinality::default() };
-    // By hash: a tenant may have millions of pairs, and the texts of most of them are not needed.
+    // Count by hash, because a tenant may have millions of pairs and most of their strings are not needed.
     let mut series_of: HashMap<u64, u64> = HashMap::new();
     let mut metrics: HashSet<u64> = HashSet::new();
     let mut labels: HashMap<String, LabelCardinality> = HashMap::new();
@@ -199,10 +201,10 @@ pub(crate) fn cardinality(
     found
 }
 
-/// The counted series of a shard.
+/// The series of one shard that a cardinality request counts.
 struct Counted {
     shard: Arc<Shard>,
-    /// `None`: all of the tenant's.
+    /// `None` means all series of the tenant.
     series: Option<RoaringBitmap>,
 }
 
@@ -218,8 +220,8 @@ impl Counted {
         Self { shard, series }
     }
 
-    /// Gives each label pair of the counted series, and how many of them have it, to `each`; only of these labels, if
-    /// there are any.
+    /// Calls `each` with every label pair of the counted series and its series count. If `labels` is not
+    /// empty, only those labels are included.
     fn each_pair(&self, tenant: &TenantId, labels: &[String], mut each: impl FnMut(&str, &str, u64)) {
         let index = self.shard.index.read();
         let Some(tenant) = index.tenant(tenant) else { return };
@@ -231,7 +233,8 @@ impl Counted {
     }
 }
 
-/// The `top` with the most series, and all that have as many as the last of them, up to twice as many.
+/// The hashes of the `top` pairs with the most series, plus ties with the last one, up to twice `top` in
+/// total.
 fn most_series(counts: impl Iterator<Item = (u64, u64)>, top: usize) -> HashSet<u64> {
     let mut counts: Vec<(u64, u64)> = counts.collect();
     counts.sort_unstable_by_key(|(hash, count)| (Reverse(*count), *hash));

@@ -1,26 +1,29 @@
-//! The storage engine: one node's write-ahead log, head, chunks, label index, and RocksDB. It does not know that
-//! there is a cluster.
+//! The storage engine: one node's write-ahead log, head, chunks, label index, and RocksDB. It does not know
+//! that there is a cluster.
 //!
-//! The way in, and the way out:
+//! The modules, from the write path to the read path:
+//! - [`Engine`] (`engine.rs`): the only entry point. [`Engine::append`] returns once samples are durable and
+//!   visible. `engine/` has the state that its threads share (`store.rs`), startup, background tasks and
+//!   options.
+//! - `wal/`: the write-ahead log with group commit, its format, replay, and the definition of corruption.
+//! - `head/`: samples in memory. `shard.rs` is one virtual shard, `series_buffer.rs` holds the samples of one
+//!   series, `index.rs` finds series by their labels, and `activity.rs` determines which series are idle and
+//!   can be evicted.
+//! - `segments/`: samples on disk. `flush.rs` writes them, `compaction.rs` combines segments,
+//!   `downsampling.rs` reduces them for long retention, and `tombstones.rs` and `expiry.rs` remove them.
+//!   `keys.rs`, `page.rs` and `writer.rs` define their format, and `disk_index.rs` finds series that are no
+//!   longer in memory.
+//! - `codec/`: compression of sample columns. `rocks.rs`: the wrapper that hides RocksDB's types.
+//! - `read.rs`: reads and merges the samples of series; `labels.rs`: lists series and labels; `auxiliary.rs`:
+//!   exemplars and metadata.
+//! - `exchange/`: digests, snapshots and imports for replicas and the archive, and dropping shards.
+//! - `check.rs`: verifies all data on disk, in a running engine (`check/scrub.rs`) or in a directory that no
+//!   process has open (`check/offline.rs`).
+//! - [`GroupLog`] (`group_log.rs`): a separate database for Raft logs, which holds none of the above.
 //!
-//! * [`Engine`] (`engine.rs`): the only door. [`Engine::append`] acknowledges what is durable and visible. `engine/`: what
-//!   its threads share (`store.rs`), how it starts, what runs in the background, and its options.
-//! * `wal/`: the write-ahead log with group commit, its format, replay, and what counts as damage.
-//! * `head/`: samples in memory. `shard.rs` is one virtual shard, `run.rs` the samples of one series, `index.rs` finds
-//!   series by their labels, `activity.rs` says which ones are idle and leave memory.
-//! * `segments/`: samples on disk. `flush.rs` writes them, `merge.rs` makes few segments of many, `tombstones.rs` and
-//!   `expiry.rs` remove them; `keys.rs`, `page.rs` and `writer.rs` are their format, `past.rs` finds series that left
-//!   memory.
-//! * `codec/`: columns of samples as bytes. `rocks.rs`: RocksDB, whose types end there.
-//! * `read.rs`: series as merged samples; `labels.rs`: which series and labels exist; `notes.rs`: exemplars and metadata.
-//! * `exchange/`: what replicas compare, give each other and drop.
-//! * `check.rs`: reads everything on disk through its checksums, in a running engine (`check/scrub.rs`) or in a directory
-//!   that no process has open (`check/offline.rs`).
-//! * [`GroupLog`] (`group_log.rs`): a database of its own for small replicated logs; nothing of the above is in it.
-//!
-//! This crate accepts samples of any age and any tenant: the gateway checks quotas, limits and ages. It does not
-//! know the owners of shards. It uses the wall clock only to decide which windows are closed or expired. Each
-//! module documents its byte formats; `docs/data-format.md` collects them.
+//! This crate accepts samples of any age and any tenant: the write path above it checks quotas, limits and
+//! ages. It does not know the owners of shards. It uses the wall clock only to decide which windows are
+//! closed or expired. Each module documents its byte formats; `docs/data-format.md` collects them.
 #![deny(
     clippy::cast_possible_truncation,
     clippy::cast_possible_wrap,

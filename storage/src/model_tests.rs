@@ -1,8 +1,10 @@
-//! Random operations against a map: whatever happened, the engine answers what the map answers.
+//! Model-based tests: after any random sequence of operations, the engine must return the same samples as a
+//! simple map.
 //!
-//! Operations: append and import (floats and native histograms, in and out of order, duplicates, conflicts), flush, merge up to
-//! days, delete, clean, drop a shard, retention by windows or by days, reopen, a kill at rest, and a kill at any
-//! named step of flush, merge, delete, drop and retention. A failure names its seed; `SATURN_SEED=<seed>` runs that one alone, `SATURN_RUNS=<n>` runs more.
+//! The operations are: append and import (floats and native histograms, in and out of order, duplicates,
+//! conflicts), flush, compaction up to days, delete, clean, drop a shard, retention by windows or by days,
+//! reopen, a kill at rest, and a kill at any failpoint of flush, compaction, delete, drop and retention. A
+//! failure names its seed; `SATURN_SEED=<seed>` runs only that seed, and `SATURN_RUNS=<n>` runs more seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -42,21 +44,22 @@ const DELETED: &str = "delete: tombstones written";
 const IMPORTED: &str = "import: committed";
 const DROPPED: &str = "drop: committed";
 
-/// The step at which the next operation dies.
+/// The failpoint at which the next operation fails.
 type Armed = Arc<Mutex<Option<&'static str>>>;
 
-/// Steps at which an operation may die: all but those that are final for the engine.
+/// The failpoints at which an operation may fail: all except those that are final for the engine.
 fn steps() -> Vec<&'static str> {
     let survivable = |step: &&&str| !step.starts_with("open: ") && !step.starts_with("wal: ");
     STEPS.iter().filter(survivable).copied().collect()
 }
 
-/// How long samples are kept: half of the runs by windows, so that merges stop there, half by days.
+/// The retention of a run. Half of the runs expire by windows, so that compaction stops there, and half by
+/// days.
 #[derive(Clone, Copy)]
 struct Kept {
     step_ms: i64,
     ms: i64,
-    /// So much shorter is the time that tenant beta's samples are kept.
+    /// How much shorter the retention of tenant beta is.
     beta_less_ms: i64,
 }
 
@@ -75,7 +78,7 @@ fn open(dir: &Path, armed: &Armed, time: Kept) -> Engine {
     let kept = |ms: i64| Ladder::of_samples(Some(Duration::from_millis(ms.cast_unsigned())));
     let options = EngineOptions {
         wal_segment_bytes: 4096,
-        // The model says when maintenance runs.
+        // The model decides when maintenance runs.
         maintenance_interval: Duration::from_secs(86_400),
         retention: Retention {
             default: kept(time.ms),
@@ -83,7 +86,7 @@ fn open(dir: &Path, armed: &Armed, time: Kept) -> Engine {
             series: Vec::new(),
         },
         reserve_bytes: 0,
-        // Whoever has no sample leaves memory with the next flush.
+        // A series without new samples is evicted by the next flush.
         series_idle: Duration::ZERO,
         steps: StepHook::new(move |step| match armed.lock().take_if(|armed| *armed == step) {
             Some(_) => Err(std::io::Error::other("injected")),
@@ -94,14 +97,14 @@ fn open(dir: &Path, armed: &Armed, time: Kept) -> Engine {
     Engine::open(options, &mut Registry::default()).expect("opened")
 }
 
-/// A folder in memory, where syncing costs nothing, if there is one.
+/// Creates a temporary directory, in memory if possible, where syncs cost nothing.
 fn folder() -> TempDir {
     let memory = Path::new("/dev/shm");
     let folder = if memory.is_dir() { TempDir::new_in(memory) } else { TempDir::new() };
     folder.expect("temporary directory")
 }
 
-/// SplitMix64: small, and the same for ever.
+/// SplitMix64: a small generator whose sequence never changes.
 struct Random(u64);
 
 impl Random {
@@ -173,7 +176,7 @@ impl Random {
 type Key = (TenantId, String);
 type SeriesSamples = (Labels, Vec<(i64, Value)>);
 
-/// A sample of either kind.
+/// A float or histogram sample.
 #[derive(Clone, Debug)]
 enum Value {
     Float(f64),
@@ -225,7 +228,7 @@ struct World {
     universe: Vec<(TenantId, Labels)>,
     /// Per series: its samples by time.
     model: BTreeMap<Key, BTreeMap<i64, Value>>,
-    /// What was known of some times, and what was there.
+    /// Earlier shard hashes for some time ranges, with the samples that existed then.
     known: Vec<(ShardId, Selection, Known, Contents)>,
 }
 
@@ -298,7 +301,7 @@ impl World {
         assert!(again.iter().all(|outcome| outcome.unknown.is_empty()));
     }
 
-    /// Samples of one series, by the door for replicas: past head and log, all or nothing.
+    /// Imports samples of one series as from a replica: atomically, bypassing the head and the WAL.
     fn import(&mut self) {
         let (tenant, labels) = self.random.pick(&self.universe).clone();
         let shard = Self::shard_of(&tenant, &labels);
@@ -359,7 +362,7 @@ impl World {
         }
     }
 
-    /// Goes on with what a kill at this moment leaves.
+    /// Continues with the directory that a kill at this point would leave.
     fn kill(&mut self) {
         self.copies += 1;
         let copy = self.folder.path().join(self.copies.to_string());
@@ -370,21 +373,21 @@ impl World {
         self.engine = Some(open(&self.dir, &self.armed, self.kept));
     }
 
-    /// Arms a random step, sometimes. Returns it.
+    /// Sometimes arms a random failpoint, and returns it.
     fn arm(&mut self) -> Option<&'static str> {
         let step = self.random.one_in(2).then(|| *self.random.pick(&steps()));
         *self.armed.lock() = step;
         step
     }
 
-    /// The operation died, or not. Whether it did, at the step that was armed.
+    /// Handles the result of an operation. Returns whether it failed at the armed failpoint.
     fn settle<T>(&mut self, done: Result<T, StorageError>, armed: Option<&'static str>) -> bool {
         *self.armed.lock() = None;
         let Err(error) = done else {
             return false;
         };
         assert!(matches!(error, StorageError::Unavailable { .. }) && armed.is_some(), "{error:?}");
-        // Whether a write that failed half-way is there, a process that lives on cannot know.
+        // A process that keeps running cannot know whether a half-finished write took effect.
         let uncertain =
             ["flush: committed", "merge: committed", "retention: committed", DELETED, IMPORTED, DROPPED];
         if uncertain.contains(&armed.expect("armed")) || self.random.one_in(2) {
@@ -399,10 +402,11 @@ impl World {
         self.settle(done, armed);
     }
 
-    /// Retention, and merges of the windows that it leaves.
+    /// Runs retention, and compacts the remaining windows.
     fn maintain(&mut self) {
         if self.random.one_in(2) {
-            // Nothing is old enough: only windows with many segments are due; and what is over, if kept by days.
+            // Nothing has expired, so only windows with many segments are due, plus ended spans if retention
+            // is by days.
             let by_day = [-30 * WINDOW_MS, 7 * WINDOW_MS, 13 * WINDOW_MS];
             let now = if self.kept.step_ms == DAY_MS { *self.random.pick(&by_day) } else { by_day[0] };
             let armed = self.arm();
@@ -410,7 +414,7 @@ impl World {
             self.settle(done, armed);
             return;
         }
-        // What is in memory would outlive its window.
+        // Flush first, because samples in memory would outlive their window.
         self.engine().flush().expect("flushed");
         let steps = if self.kept.step_ms == DAY_MS {
             *self.random.pick(&[-1, 0, 0])
@@ -426,7 +430,7 @@ impl World {
             *samples = samples.split_off(&cutoff);
         }
         if self.settle(done, armed) {
-            // A round that died leaves the rest to the next.
+            // A round that failed leaves the rest to the next one.
             self.engine().maintain(now).expect("maintained");
         }
     }
@@ -486,7 +490,7 @@ impl World {
         self.compare_known(&selection);
     }
 
-    /// Whoever knows the same as before has the same samples as before.
+    /// Asserts that equal shard hashes imply equal samples.
     fn compare_known(&mut self, selection: &Selection) {
         for (shard, earlier, known, before) in &self.known {
             let range = (earlier.start, earlier.end);
@@ -518,7 +522,7 @@ impl World {
         all.collect()
     }
 
-    /// The digests of the `n`th window from -2 on.
+    /// Compares the digests of the `n`th window, counting from window -2.
     fn compare_digests(&self, n: u64) {
         let start = (i64::try_from(n).expect("small") - 2) * WINDOW_MS;
         let window = Window::of(start).expect("in range");
@@ -538,7 +542,7 @@ impl World {
         }
     }
 
-    /// What a shard has, by both doors.
+    /// Reads a shard through both read interfaces.
     fn read(&self, shard: ShardId, selection: &Selection) -> Vec<SeriesColumns> {
         let handed_out = self.engine().select(shard, selection, 100).expect("selected");
         let mut lent = Vec::new();

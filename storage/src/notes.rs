@@ -1,7 +1,8 @@
-//! A shard's exemplars and metadata. `docs/data-format.md` shows the same tables.
+//! Storage of a shard's exemplars and metadata (auxiliary data). `docs/data-format.md` shows the same tables.
 //!
-//! They are in memory, within the limits of [`NoteLimits`], and as durable as samples: in the log when they are
-//! acknowledged, and from the next flush on in rows of the `notes` family. A changed row is written as a whole.
+//! They are held in memory, within [`AuxiliaryLimits`], and are as durable as samples: they are in the WAL
+//! when they are acknowledged, and from the next flush on in rows of the `notes` column family. A changed row
+//! is rewritten as a whole.
 //!
 //! | key field | bytes | | value, of `e` | value, of `m` |
 //! |---|---|---|---|---|
@@ -11,8 +12,8 @@
 //! | 0 | 1 | | | |
 //! | fingerprint (16), or the metric's name | n | | | |
 //!
-//! The newest exemplars are kept, by their own time, so their order of arrival does not matter. Metadata is not
-//! deleted: a metric keeps the latest few different statements about it.
+//! The newest exemplars by timestamp are kept, so their order of arrival does not matter. Metadata is not
+//! deleted: a metric keeps its few most recent distinct entries.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -24,36 +25,36 @@ use saturn_model::{
 
 use crate::wire::Reader;
 
-/// Most exemplars of one series, so that a busy one does not drive out all others.
+/// Maximum number of exemplars per series, so that a busy series does not displace all others.
 const EXEMPLARS_PER_SERIES_MAX: usize = 512;
-/// Most different metadata of one metric.
+/// Maximum number of distinct metadata entries per metric.
 const METADATA_PER_METRIC_MAX: usize = 8;
 const EXEMPLARS_ROW: u8 = b'e';
 const METADATA_ROW: u8 = b'm';
 
-/// How much a shard keeps of each tenant.
+/// Per-tenant limits on the exemplars and the metrics with metadata in one shard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NoteLimits {
     pub(crate) exemplars: usize,
     pub(crate) metrics: usize,
 }
 
-/// The notes of one shard.
+/// The exemplars and metadata of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     tenants: HashMap<TenantId, TenantNotes>,
-    /// What changed since the last flush began.
+    /// The rows that changed since the last flush began.
     changed: BTreeSet<NoteKey>,
 }
 
-/// Which row.
+/// Identifies a row: the exemplars of one series, or the metadata of one metric.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum NoteKey {
     Exemplars(TenantId, Fingerprint),
     Metadata(TenantId, String),
 }
 
-/// A row of the `notes` family. Without a value, it goes.
+/// A row of the `notes` column family. A row without a value is a deletion.
 #[derive(Clone, Debug)]
 pub(crate) struct NoteRow {
     pub(crate) note: NoteKey,
@@ -61,45 +62,45 @@ pub(crate) struct NoteRow {
     pub(crate) value: Option<Vec<u8>>,
 }
 
-/// What came of exemplars and metadata.
+/// Counts of exemplars and metadata entries that the limits dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Dropped {
-    /// Exemplars that went because there were too many.
+    /// Exemplars that were evicted because there were too many.
     pub(crate) exemplars: u64,
-    /// Metadata that was not taken because there is some of too many metrics.
+    /// Metadata entries that were ignored because too many metrics already have metadata.
     pub(crate) metadata: u64,
 }
 
-/// Exemplars and metadata of one tenant in one shard. See `Engine::export_notes`.
+/// Exported exemplars and metadata of one tenant in one shard. See `Engine::export_auxiliary`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportedNotes {
     /// The shard.
     pub shard: ShardId,
-    /// Whose they are.
+    /// The tenant that owns the data.
     pub tenant: TenantId,
-    /// By series.
+    /// The exemplars, grouped by series.
     pub exemplars: Vec<SeriesExemplars>,
-    /// By metric, of each the newest first.
+    /// The metadata, grouped by metric, newest first.
     pub metadata: Vec<MetricMetadata>,
 }
 
 #[derive(Debug, Default)]
 struct TenantNotes {
     series: HashMap<Fingerprint, (Labels, BTreeSet<Exemplar>)>,
-    /// Which series has exemplars of which time: the oldest go first.
+    /// Index of the exemplars by timestamp and series, for evicting the oldest first.
     by_time: BTreeSet<(TimestampMs, Fingerprint)>,
     exemplars: usize,
     metadata: BTreeMap<String, Vec<MetricMetadata>>,
 }
 
 impl Notes {
-    /// Whether the exemplar is there already.
+    /// Whether the exemplar is already stored.
     pub(crate) fn has_exemplar(&self, tenant: &TenantId, series: Fingerprint, exemplar: &Exemplar) -> bool {
         let known = self.tenants.get(tenant).and_then(|notes| notes.series.get(&series));
         known.is_some_and(|(_, exemplars)| exemplars.contains(exemplar))
     }
 
-    /// Whether the metadata is there already.
+    /// Whether the metadata is already stored.
     pub(crate) fn has_metadata(&self, tenant: &TenantId, metadata: &MetricMetadata) -> bool {
         let known = self.tenants.get(tenant).and_then(|notes| notes.metadata.get(&metadata.metric));
         known.is_some_and(|known| known.contains(metadata))
@@ -136,7 +137,7 @@ impl Notes {
         }
     }
 
-    /// Adds what a sender says about a metric.
+    /// Adds metadata that a client sent, as the newest entry of its metric.
     pub(crate) fn add_metadata(
         &mut self,
         tenant: &TenantId,
@@ -157,7 +158,7 @@ impl Notes {
         known.truncate(METADATA_PER_METRIC_MAX);
     }
 
-    /// Adds metadata that another replica knows, behind what is known here.
+    /// Adds metadata from another replica, after the existing entries.
     pub(crate) fn import_metadata(
         &mut self,
         tenant: &TenantId,
@@ -177,7 +178,7 @@ impl Notes {
         }
     }
 
-    /// All notes, in pieces of about `chunk_bytes`.
+    /// Exports all exemplars and metadata, in chunks of about `chunk_bytes`.
     pub(crate) fn export(&self, shard: ShardId, chunk_bytes: usize) -> Vec<ExportedNotes> {
         let mut chunks: Vec<ExportedNotes> = Vec::new();
         for (tenant, notes) in &self.tenants {
@@ -237,8 +238,8 @@ impl Notes {
         found.filter(|found| !found.exemplars.is_empty()).collect()
     }
 
-    /// The metadata of the tenant's metrics, or of one of them, in the order of their names: of at most `limit`
-    /// metrics, and whether there are more.
+    /// The metadata of one metric, or of at most `limit` of the tenant's metrics in name order, and whether
+    /// there are more.
     pub(crate) fn metadata(
         &self,
         tenant: &TenantId,
@@ -282,13 +283,13 @@ impl Notes {
         !self.changed.is_empty()
     }
 
-    /// The rows that changed since this was called last.
+    /// Takes the rows that changed since the last call.
     pub(crate) fn take_changed(&mut self, shard: ShardId) -> Vec<NoteRow> {
         let changed = std::mem::take(&mut self.changed);
         changed.into_iter().map(|note| self.row(shard, note)).collect()
     }
 
-    /// The rows were not written after all.
+    /// Marks rows as changed again, after a failed write.
     pub(crate) fn mark_changed(&mut self, rows: &[NoteRow]) {
         self.changed.extend(rows.iter().map(|row| row.note.clone()));
     }
@@ -321,7 +322,7 @@ impl Notes {
         NoteRow { note, key, value }
     }
 
-    /// Takes a row at start. `None` if it is damaged.
+    /// Restores a row at startup. Returns `None` if it is corrupt.
     pub(crate) fn restore(&mut self, key: &RowKey<'_>, value: &[u8]) -> Option<()> {
         let notes = self.tenants.entry(key.tenant.clone()).or_default();
         let mut reader = Reader::new(value);
@@ -366,7 +367,7 @@ impl TenantNotes {
     }
 }
 
-/// The key of a row, in parts.
+/// The parsed key of a row.
 #[derive(Debug)]
 pub(crate) struct RowKey<'a> {
     kind: u8,
@@ -376,7 +377,7 @@ pub(crate) struct RowKey<'a> {
 }
 
 impl<'a> RowKey<'a> {
-    /// `None` if it is damaged.
+    /// Parses a key. Returns `None` if it is corrupt.
     pub(crate) fn read(key: &'a [u8]) -> Option<Self> {
         let mut reader = Reader::new(key);
         let kind = reader.u8()?;
@@ -387,7 +388,7 @@ impl<'a> RowKey<'a> {
     }
 }
 
-/// What the keys of a shard's rows begin with.
+/// The key prefixes of a shard's rows.
 pub(crate) fn prefixes(shard: ShardId) -> [Vec<u8>; 2] {
     let [high, low] = shard.0.to_be_bytes();
     [EXEMPLARS_ROW, METADATA_ROW].map(|kind| vec![kind, high, low])
@@ -414,7 +415,7 @@ pub(crate) fn take_exemplar(reader: &mut Reader<'_>) -> Option<Exemplar> {
     Some(Exemplar { timestamp, value, labels })
 }
 
-/// All but the metric's name.
+/// Appends a metadata entry without the metric's name.
 pub(crate) fn put_metadata(out: &mut Vec<u8>, metadata: &MetricMetadata) {
     out.push(metadata.kind.number());
     put_text(out, &metadata.help);
@@ -480,7 +481,8 @@ mod tests {
     }
 
     proptest! {
-        /// The newest are kept, whatever the order and however often they come, and rows hold them all.
+        /// The newest exemplars are kept regardless of order and repetition, and the rows contain all of
+        /// them.
         #[test]
         fn order_and_repetition_make_no_difference(
             input in proptest::collection::vec((0_u8..4, 0_i64..12, 0_u8..3), 0..40),
@@ -570,7 +572,7 @@ mod tests {
         assert_eq!(rows.len(), 2);
         notes.mark_changed(&rows);
         assert!(notes.is_changed());
-        // The books are right: ten more fit, less the two that are there.
+        // The count is right: ten exemplars fit, minus the two that remain.
         let dropped: u64 = (10..20).map(|time| add(&mut notes, 4, exemplar(time, 0))).sum();
         assert_eq!(dropped, 2);
     }

@@ -1,10 +1,10 @@
-//! Reads: finds series by matchers, and merges their samples, one series after the other.
+//! The read path of one shard: finds series by matchers, and merges their samples, one series at a time.
 //!
-//! A [`Scan`] goes through the series in the order of segments, with a cursor in each segment that the range
-//! touches. So it reads a segment once, from front to back, and holds only one series in memory. For a few series
-//! at a time, it copies the samples in memory and the list of live segments under the shard's lock. It reads
-//! segments without any lock, because they never change. A flush replaces memory by segments in one step, and
-//! each series is read as of one moment, so no sample is missed or duplicated.
+//! A [`Scan`] visits the series in segment order, with a cursor in each segment that the range touches. So it
+//! reads a segment once, from front to back, and holds only one series in memory. For a few series at a time,
+//! it copies the in-memory samples and the list of live segments under the shard's lock. It reads segments
+//! without any lock, because they never change. A flush replaces the head with segments atomically, and each
+//! series is read at one point in time, so no sample is missed or duplicated.
 
 mod archive;
 mod kept_source;
@@ -29,13 +29,14 @@ use archive::ArchivedSource;
 pub(crate) use archive::needs_archive;
 use kept_source::{KeptSource, Look, OfDay};
 
-/// Series that are copied from memory under one hold of the shard's lock.
+/// The number of series that are copied from memory per acquisition of the shard's lock.
 const SERIES_PER_LOCK: usize = 64;
-/// Series whose labels are looked up together: neighbours in segments are not neighbours in the index.
+/// The number of series whose labels are looked up together. Neighbours in segments are not neighbours in the
+/// index.
 const SERIES_PER_LOOK_UP: usize = 1024;
-/// Ordinals per series up to which a selection beyond the limit is counted exactly.
+/// A selection with more than this many ordinals per allowed series is rejected without an exact count.
 const ORDINALS_PER_SERIES: usize = 16;
-/// For an estimate, the samples in memory are counted of about so many series.
+/// An estimate counts the in-memory samples of about this many series.
 const SERIES_COUNTED: u64 = 16;
 /// Bytes of one sample in columns.
 const SAMPLE_BYTES: u64 = 16;
@@ -46,27 +47,28 @@ pub(crate) struct Scan<'a> {
     shard: Arc<Shard>,
     range: RangeInclusive<i64>,
     blocks: Blocks,
-    /// In the order of segments. A series that was away for a while is there once for each of its ordinals.
+    /// The series in segment order. A series that was evicted and came back has one entry per ordinal.
     series: Vec<(SeriesKey, u32)>,
-    /// The next series.
+    /// The index of the next series.
     at: usize,
-    /// What memory had of the series from `copied_from` to `copied_to`. There may be more columns, to be used again.
+    /// The in-memory samples of the series from `copied_from` to `copied_to`. Further columns are spare
+    /// buffers.
     in_memory: Vec<SeriesColumns>,
     copied_from: usize,
     copied_to: usize,
-    /// Whether the caller wants to know what series are called.
+    /// Whether the caller needs the labels of the series.
     wants_labels: bool,
-    /// What it needs.
+    /// The windows that the query evaluates, and the tier that serves them.
     look: Look,
-    /// Labels of the series from `labels_from` on; none of those that retention took.
+    /// Labels of the series from `labels_from` on. `None` for series that retention has removed.
     labels: Vec<Option<Labels>>,
     labels_from: usize,
     segments: Arc<Vec<Arc<Segment>>>,
     tombstones: Arc<Vec<Arc<Tombstone>>>,
     sources: Vec<Source<'a>>,
-    /// Up to which series what the archive has was fetched.
+    /// The index of the first series whose archived pages have not been fetched.
     fetched_to: usize,
-    /// Kept samples of the days of `sources`.
+    /// Cursors over the downsampled data of the days of `sources`.
     kept: Vec<KeptSource<'a>>,
     /// The raw samples of a series on days on which it is downsampled.
     late: SeriesColumns,
@@ -75,20 +77,21 @@ pub(crate) struct Scan<'a> {
 struct Source<'a> {
     segment: Arc<Segment>,
     mask: Mask,
-    /// Opened once it is needed.
+    /// The segment's reader, opened on first use.
     reader: Option<SegmentReader<'a>>,
-    /// Which of [`Scan::kept`] may stand for all samples. The first one that has a series counts.
+    /// Indexes of the [`Scan::tiers`] that may replace the raw samples. The first one that has a series is
+    /// used.
     kept: Vec<usize>,
-    /// The other sources of its day, if it or they span the whole day.
+    /// The other sources of the same day, if this one or they span the whole day.
     same_day: Vec<usize>,
     /// The raw samples that the archive has of a downsampled day.
     archived: Option<ArchivedSource<'a>>,
-    /// Whether its samples are wanted from the archive, which did not answer.
+    /// Whether the read needs this day's raw samples from the archive, which was unavailable.
     is_unread: bool,
 }
 
 impl<'a> Scan<'a> {
-    /// Of those of `series`, in the order of segments, that have samples in `range` (milliseconds).
+    /// Creates a scan over those of `series` (in segment order) that have samples in `range` (milliseconds).
     pub(crate) fn new(
         store: &'a Store,
         shard: Arc<Shard>,
@@ -119,22 +122,22 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// For callers that know series by their fingerprints: those in memory have no labels then.
+    /// Skips the labels of in-memory series, for callers that identify series by fingerprint.
     pub(crate) fn without_labels(self) -> Self {
         Self { wants_labels: false, ..self }
     }
 
-    /// For callers that look at some windows only.
+    /// Sets the windows that the query evaluates, which allows reading downsampled data.
     fn looking_at(self, windows: Option<Windows>) -> Self {
         Self { look: Look::of(windows), ..self }
     }
 
-    /// For callers that know already what all series are called.
+    /// Supplies the labels of all series, for callers that already have them.
     fn with_labels(self, labels: Vec<Option<Labels>>) -> Self {
         Self { labels, ..self }
     }
 
-    /// Replaces `columns` by the next series that has samples. `None` at the end.
+    /// Replaces `columns` with the next series that has samples. Returns `None` at the end.
     pub(crate) fn next_into(
         &mut self,
         columns: &mut SeriesColumns,
@@ -165,7 +168,7 @@ impl<'a> Scan<'a> {
                 continue;
             }
             columns.extend_left_out();
-            // Of a series that retention took there may be samples that are not gone yet.
+            // A series that retention has removed may still have samples. It has no labels and is skipped.
             let labels = &self.labels[same.start - self.labels_from..same.end - self.labels_from];
             if let Some(labels) = labels.iter().flatten().next() {
                 columns.labels.clone_from(labels);
@@ -175,7 +178,7 @@ impl<'a> Scan<'a> {
         Ok(None)
     }
 
-    /// Looks up what the next series are called.
+    /// Looks up the labels of the next batch of series.
     fn look_up_labels(&mut self) -> Result<(), StorageError> {
         let mut to = self.series.len().min(self.at + SERIES_PER_LOOK_UP);
         to += same_series(&self.series[to - 1..]) - 1;
@@ -213,11 +216,12 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// The samples in memory of the next series, and the live segments at the same moment.
+    /// Copies the in-memory samples of the next batch of series, and the list of live segments at the same
+    /// point in time.
     fn copy_from_memory(&mut self) {
         let (start, end) = (*self.range.start(), *self.range.end());
         let mut to = self.series.len().min(self.at + SERIES_PER_LOCK);
-        // All ordinals of a series belong to one moment.
+        // All ordinals of a series must be copied at the same point in time.
         to += same_series(&self.series[to - 1..]) - 1;
         let some = &self.series[self.at..to];
         if self.in_memory.len() < some.len() {
@@ -240,7 +244,7 @@ impl<'a> Scan<'a> {
         self.sources.clear();
         self.fetched_to = self.at;
         self.kept.clear();
-        // Segments are in order of time, so that most merges only append.
+        // Segments are in time order, so most merges of columns only append.
         let touched = self.segments.iter().enumerate().filter(|(_, segment)| segment.touches(start, end));
         for (at, segment) in touched {
             let mut place = |kept: &KeptSegment| {
@@ -275,14 +279,15 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Adds what segments have of the series with these ordinals.
+    /// Adds the samples that segments have of the series with these ordinals.
     fn read_segments(&mut self, same: Range<usize>, columns: &mut SeriesColumns) -> Result<(), StorageError> {
         let place = same.start - self.labels_from..same.end - self.labels_from;
         let in_memory = self.in_memory[same.start - self.copied_from..same.end - self.copied_from].iter();
         let times = in_memory.flat_map(|columns| {
             columns.timestamps.first().into_iter().chain(columns.histograms.timestamps.first())
         });
-        // Late samples: nothing may be left out of what is behind them.
+        // Downsampled data cannot be used from the first in-memory sample on, because that sample may be
+        // late.
         let first_in_memory = times.copied().min().unwrap_or(i64::MAX);
         let copied = same.start - self.copied_from..same.end - self.copied_from;
         self.fetch_archived()?;
@@ -340,8 +345,8 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// Adds the samples of a raw segment, or the downsampled data that stands for them. `has_more`: whether the series has other samples
-    /// on that day.
+    /// Adds the samples of a raw segment, or the downsampled data that replaces them. `has_more` says whether
+    /// the series has other samples on that day.
     fn read_raw(
         &mut self,
         at: usize,
@@ -368,8 +373,9 @@ impl<'a> Scan<'a> {
         read_all(&self.range, columns)
     }
 
-    /// Adds the downsampled data of a day. Its raw samples from the archive go to [`Scan::late`]. `has_raw`: whether there may be any raw
-    /// samples, which can only be told from duplicates by whole periods of the finest tier.
+    /// Adds the downsampled data of a day. Its raw samples from the archive go to [`Scan::late`]. `has_raw`
+    /// says whether there may be any raw samples; distinguishing those from duplicates requires whole periods
+    /// of the finest tier.
     fn read_downsampled(
         &mut self,
         at: usize,
@@ -445,7 +451,7 @@ pub(crate) fn estimate(
         u64::try_from(u128::from(segment.samples) * read / all).unwrap_or(u64::MAX)
     });
     let on_disk: u64 = on_disk.sum();
-    // Some stand for all.
+    // Extrapolate the in-memory samples from a subset of the series.
     let every = series.len() / SERIES_COUNTED + 1;
     let (mut times, mut values) = (Vec::new(), Vec::new());
     for ordinal in series.iter().step_by(usize::try_from(every).unwrap_or(usize::MAX)) {
@@ -454,18 +460,19 @@ pub(crate) fn estimate(
     Ok(Estimate { series: series.len(), samples: on_disk + times.len() as u64 * every })
 }
 
-/// How many of the first entries are the first series.
+/// The number of leading entries that belong to the first series.
 fn same_series(series: &[(SeriesKey, u32)]) -> usize {
     series.iter().take_while(|(key, _)| *key == series[0].0).count()
 }
 
-/// The series of one shard that match, one after the other: see `Engine::select_stream`.
+/// Iterator over the matching series of one shard: see `Engine::select_stream`.
 ///
-/// Until it is dropped, it keeps files that merges and retention would remove. Drop it early to cancel the read.
+/// Until it is dropped, it keeps files that compaction and retention would remove. Drop it early to cancel
+/// the read.
 pub struct SeriesStream<'a> {
-    /// `None` if there is nothing, or nothing any more.
+    /// `None` if there are no series, or no more.
     scan: Option<Scan<'a>>,
-    /// Samples of the series before.
+    /// The sample count of the previous series, used as a capacity hint.
     samples_likely: usize,
     bytes: u64,
     bytes_max: u64,
@@ -487,7 +494,7 @@ impl Iterator for SeriesStream<'_> {
 }
 
 impl SeriesStream<'_> {
-    /// Replaces `columns` by the next series. `None`, or after an error: there is none.
+    /// Replaces `columns` with the next series. After `None` or an error, the stream is finished.
     fn next_into(&mut self, columns: &mut SeriesColumns) -> Result<Option<Fingerprint>, StorageError> {
         let Some(scan) = &mut self.scan else {
             return Ok(None);
@@ -510,11 +517,13 @@ impl SeriesStream<'_> {
         Ok(())
     }
 
-    /// For callers that keep no samples: gives one series after the other to `each`, with its fingerprint, until that breaks. Only one is
-    /// in memory at a time, in a buffer that is used again. The limit on bytes counts everything that was given. Blocks.
+    /// Passes each series with its fingerprint to `each`, until `each` breaks. This is for callers that keep
+    /// no samples: only one series is in memory at a time, in a reused buffer. The byte limit counts all
+    /// series that were passed. Blocks.
     ///
     /// # Errors
-    /// As with [`Engine::select_stream`](crate::Engine::select_stream); the series that were given before an error do not count.
+    /// As with [`Engine::select_stream`](crate::Engine::select_stream). After an error, the caller must discard the
+    /// series that it has received.
     pub fn for_each(
         mut self,
         mut each: impl FnMut(Fingerprint, &SeriesColumns) -> ControlFlow<()>,
@@ -536,7 +545,7 @@ impl std::fmt::Debug for SeriesStream<'_> {
     }
 }
 
-/// See `Engine::select_stream` and `Engine::select_some`.
+/// See `Engine::select_stream` and `Engine::select_fingerprints`.
 pub(crate) fn stream<'a>(
     store: &'a Store,
     shard: ShardId,
@@ -553,7 +562,7 @@ pub(crate) fn stream<'a>(
     let present = shard.head.lock().present(&matched, start, end);
     let is_wanted = |key: &SeriesKey| some.is_none_or(|some| some.contains(&key.fingerprint()));
     let scan = if present.len() <= SERIES_PER_LOOK_UP as u64 {
-        // One look-up of a series gives all that is known of it.
+        // With few series, one lookup gives both the key and the labels.
         let mut described = past::describe(store, &shard, &present)?;
         described.sort_unstable_by_key(|series| (series.key, series.ordinal));
         refuse_more_than(limits.series_max, described.iter().map(|series| series.key))?;
@@ -587,7 +596,8 @@ pub(crate) fn digests(
     Ok(digests)
 }
 
-/// Refuses more than `max` series. One that was away for a while has several ordinals and counts once.
+/// Sorts the series into segment order, and rejects more than `max` series. A series with several ordinals
+/// counts once.
 fn in_key_order(
     store: &Store,
     shard: &Shard,
@@ -603,7 +613,7 @@ fn in_key_order(
     Ok(series)
 }
 
-/// `keys`: those that are the same follow each other.
+/// Rejects more than `max` distinct keys. Equal keys must be adjacent.
 fn refuse_more_than(max: usize, keys: impl Iterator<Item = SeriesKey>) -> Result<(), StorageError> {
     let (mut matched, mut last) = (0, None);
     for key in keys {
@@ -615,7 +625,7 @@ fn refuse_more_than(max: usize, keys: impl Iterator<Item = SeriesKey>) -> Result
     Ok(())
 }
 
-/// Replaces `columns` by what memory has of a series.
+/// Replaces `columns` with the in-memory samples of a series.
 fn copy_from_memory(head: &Head, ordinal: u32, (start, end): (i64, i64), columns: &mut SeriesColumns) {
     columns.clear_samples();
     let mut runs = head.runs(ordinal);

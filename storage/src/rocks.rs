@@ -1,8 +1,9 @@
-//! The only file that uses RocksDB's types.
+//! The RocksDB wrapper, which keeps RocksDB's types out of the rest of the engine.
 //!
-//! There are four column families (`keys.rs`, `notes.rs`). `data` only receives whole table files and is never
-//! compacted; the others are small, and each write to them is synced. Every read verifies block checksums. The
-//! database's own log has only rows of the small families; our log (`wal/`) has the samples.
+//! There are four column families (`keys.rs`, `auxiliary.rs`). `data` only receives whole table files, and
+//! RocksDB never compacts it; the others are small, and each write to them is synced. Every read verifies
+//! block checksums. RocksDB's own WAL holds only rows of the small families; Saturn's WAL (`wal/`) holds the
+//! samples.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -49,45 +50,45 @@ pub(crate) struct Rocks {
     db: DB,
     cache: Cache,
     writes: Writes,
-    /// For new table files; the same as those of the column family.
+    /// Options for new table files; the same as those of the column family.
     data_options: Options,
     path: PathBuf,
-    /// Set when a write failed: RocksDB may refuse all further ones then.
+    /// Set when a write failed, because RocksDB may then reject all further writes.
     has_failed: AtomicBool,
 }
 
-/// What `meta` says at start.
+/// The content of the `meta` column family at startup.
 #[derive(Debug, Default)]
 pub(crate) struct Meta {
-    /// Version of the format; none in a directory that was never opened to the end.
+    /// The format version. `None` in a directory whose first startup never completed.
     pub(crate) version: Option<u32>,
     pub(crate) next_segment: u64,
-    /// `None` in a directory that was never opened to the end.
+    /// The first WAL file to replay. `None` in a directory whose first startup never completed.
     pub(crate) replay_from: Option<u64>,
     /// Number of the last synced write.
     writes: u64,
     pub(crate) segments: Vec<Segment>,
     pub(crate) kept: Vec<KeptSegment>,
     pub(crate) tombstones: Vec<Tombstone>,
-    /// Per shard: the last deletion that its replicas agreed on and that is done here.
+    /// For each shard, the number of the last agreed deletion that this node has applied.
     pub(crate) deleted: HashMap<ShardId, u64>,
-    /// Per shard: ordinals below it are never given again.
+    /// For each shard, the bound below which ordinals are never assigned again.
     pub(crate) ordinals: HashMap<ShardId, u32>,
     pub(crate) resident: Vec<Resident>,
 }
 
 impl Meta {
-    /// Whether it was written by an older version, see [`Rocks::upgrade`].
+    /// Whether an older version wrote the data; see [`Rocks::upgrade`].
     pub(crate) fn is_outdated(&self) -> bool {
         self.version.is_some_and(|version| version < FORMAT_VERSION)
     }
 }
 
-/// What a shard had in memory when its last flush began.
+/// The series that a shard had in memory when its last flush began.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Resident {
     pub(crate) shard: ShardId,
-    /// Ordinals given until then.
+    /// The number of ordinals assigned until then.
     pub(crate) ordinals: u32,
     pub(crate) series: RoaringBitmap,
 }
@@ -107,7 +108,7 @@ impl Resident {
     }
 }
 
-/// What goes with a shard.
+/// The rows to remove when a shard is dropped.
 #[derive(Debug)]
 pub(crate) struct DroppedRows<'a> {
     /// The rows of its series and days.
@@ -115,7 +116,7 @@ pub(crate) struct DroppedRows<'a> {
     /// The keys of the rows of its segments.
     pub(crate) segments: Vec<Vec<u8>>,
     pub(crate) tombstones: &'a [Arc<Tombstone>],
-    /// What stays: which ordinals were given.
+    /// The row that remains, which records the assigned ordinals.
     pub(crate) resident: Resident,
 }
 
@@ -123,7 +124,7 @@ fn shard_key(kind: u8, shard: ShardId) -> Vec<u8> {
     [[kind].as_slice(), &shard.0.to_be_bytes()].concat()
 }
 
-/// A table file in the making.
+/// A table file that is being written.
 pub(crate) struct Table<'a> {
     writer: SstFileWriter<'a>,
     pub(crate) path: PathBuf,
@@ -141,7 +142,7 @@ impl Rocks {
         Ok(Self { db, cache, writes, data_options, path: path.into(), has_failed })
     }
 
-    /// What is kept in memory of files.
+    /// The memory used by the block cache, in bytes.
     pub(crate) fn cache_bytes(&self) -> u64 {
         self.cache.get_usage() as u64
     }
@@ -164,17 +165,17 @@ impl Rocks {
         self.has_failed.load(Ordering::Acquire)
     }
 
-    /// Rows that contradict each other.
+    /// Creates the error for rows that contradict each other.
     pub(crate) fn inconsistent(&self, reason: String) -> StorageError {
         StorageError::Corrupt { path: self.path.clone(), offset: 0, reason }
     }
 
-    /// A row that cannot be what was written.
+    /// Creates the error for a row that does not parse.
     fn damaged(&self, family: &str, key: &[u8]) -> StorageError {
         self.inconsistent(format!("the row {} of {family} is damaged", hex(key)))
     }
 
-    /// All rows of `meta`.
+    /// Loads all rows of `meta`.
     pub(crate) fn load_meta(&self) -> Result<Meta, StorageError> {
         let mut meta = Meta { next_segment: 1, ..Meta::default() };
         let mut version = None;
@@ -200,7 +201,7 @@ impl Rocks {
             }
             Some(())
         });
-        // Rows of another version may well look damaged.
+        // Check the version first, because rows of another version may look corrupt.
         match version {
             Some(version) if !(FORMAT_VERSION_MIN..=FORMAT_VERSION).contains(&version) => {
                 return Err(self.inconsistent(format!(
@@ -228,14 +229,14 @@ impl Rocks {
         Ok(())
     }
 
-    /// Keeps older versions from reading what this one writes.
+    /// Records the current format version, so that older versions do not read what this one writes.
     pub(crate) fn upgrade(&self) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
         batch.put_cf(self.family(META), META_VERSION, FORMAT_VERSION.to_le_bytes());
         self.write_durably(batch)
     }
 
-    /// Notes that the directory is complete, and where replay starts.
+    /// Records that the directory is complete, and where replay starts.
     pub(crate) fn initialise(&self, replay_from: u64) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
         batch.put_cf(self.family(META), META_VERSION, FORMAT_VERSION.to_le_bytes());
@@ -243,14 +244,14 @@ impl Rocks {
         self.write_durably(batch)
     }
 
-    /// Writes the rows of new series, and takes their ordinals and a segment number for good.
+    /// Writes the rows of new series, and permanently reserves their ordinals and a segment number.
     pub(crate) fn write_series(
         &self,
         rows: impl Iterator<Item = SeriesRow>,
         ordinals: impl Iterator<Item = (ShardId, u32)>,
         next_segment: u64,
     ) -> Result<(), StorageError> {
-        // Ordinals first: a row of one that is given again would be another series.
+        // Reserve the ordinals first: if one were assigned again, its row would describe another series.
         let mut batch = WriteBatch::default();
         batch.put_cf(self.family(META), META_NEXT_SEGMENT, next_segment.to_le_bytes());
         for (shard, ordinals) in ordinals {
@@ -264,8 +265,8 @@ impl Rocks {
         self.write_index(rows.map(put))
     }
 
-    /// Makes ingested segments live, and moves the start of replay, in one step; with what is in memory now, what
-    /// the index loses, and what changed of exemplars and metadata.
+    /// Atomically makes ingested segments live and advances the start of replay. The same write records the
+    /// resident series, the index removals, and the changed exemplars and metadata.
     pub(crate) fn commit<'a>(
         &self,
         segments: impl Iterator<Item = &'a Segment>,
@@ -286,7 +287,7 @@ impl Rocks {
         self.write_durably(batch)
     }
 
-    /// Gives all rows of exemplars and metadata to `each`, which says `None` of one that is damaged.
+    /// Calls `each` for every row of exemplars and metadata. `each` returns `None` for a corrupt row.
     pub(crate) fn each_note(
         &self,
         mut each: impl FnMut(&RowKey<'_>, &[u8]) -> Option<()>,
@@ -294,7 +295,7 @@ impl Rocks {
         self.for_each_row(NOTES, |key, value| each(&RowKey::read(key)?, value))
     }
 
-    /// Takes a shard's ordinals and a segment number for good.
+    /// Permanently reserves a shard's ordinals and a segment number.
     pub(crate) fn reserve_ordinals(
         &self,
         shard: ShardId,
@@ -307,7 +308,7 @@ impl Rocks {
         self.write_durably(batch)
     }
 
-    /// Makes imported segments live, with the rows of their series and days, in one step.
+    /// Atomically makes an imported segment live, with the rows of its series and days.
     pub(crate) fn commit_import(
         &self,
         segment: &Segment,
@@ -322,7 +323,7 @@ impl Rocks {
         self.write_durably(batch)
     }
 
-    /// Removes everything of a shard, in one step.
+    /// Atomically removes all rows of a shard.
     pub(crate) fn commit_drop(&self, dropped: DroppedRows<'_>) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
         let shard = dropped.resident.shard;
@@ -357,14 +358,15 @@ impl Rocks {
         }
     }
 
-    /// Takes numbers below `next_segment` for good.
+    /// Permanently reserves the segment numbers below `next_segment`.
     pub(crate) fn reserve_number(&self, next_segment: u64) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
         batch.put_cf(self.family(META), META_NEXT_SEGMENT, next_segment.to_le_bytes());
         self.write_durably(batch)
     }
 
-    /// Makes tombstones durable, and takes their number for good. `deleted`: the agreed deletions that are done then.
+    /// Makes tombstones durable, and permanently reserves their numbers. `deleted` lists the agreed deletions
+    /// that this completes.
     pub(crate) fn write_tombstones<'a>(
         &self,
         tombstones: impl Iterator<Item = &'a Tombstone>,
@@ -384,7 +386,8 @@ impl Rocks {
         self.write_durably(batch)
     }
 
-    /// Replaces rows of live segments, forgets tombstones, and changes the index accordingly, in one step.
+    /// Atomically replaces rows of live segments, removes obsolete tombstones, and updates the index
+    /// accordingly.
     pub(crate) fn replace_segments<'a>(
         &self,
         removed: impl Iterator<Item = Vec<u8>>,
@@ -417,7 +420,7 @@ impl Rocks {
         })
     }
 
-    /// Makes the note of how many writes were synced durable.
+    /// Syncs the file that counts the synced writes.
     pub(crate) fn sync_note(&self) {
         self.writes.sync();
     }
@@ -433,15 +436,16 @@ impl Rocks {
     pub(crate) fn ingest(&self, paths: Vec<PathBuf>) -> Result<(), StorageError> {
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
-        // Otherwise RocksDB would read neighbouring files, one of which may be damaged.
+        // Otherwise RocksDB would read neighbouring files, one of which may be corrupt.
         options.set_ingest_behind(true);
         self.db
             .ingest_external_file_cf_opts(self.family(DATA), &options, paths)
             .map_err(|e| self.write_error("ingest table files into", e))
     }
 
-    /// Removes table files without any live segment: a flush or merge died before its commit, or the process
-    /// before it removed what a merge replaced. Returns how many.
+    /// Removes table files without any live segment, and returns their number. They remain if a flush or
+    /// compaction crashed before its commit, or the process crashed before removing the inputs of a
+    /// compaction.
     pub(crate) fn remove_orphans(
         &self,
         is_live: impl Fn(Window, u64) -> bool,
@@ -509,14 +513,14 @@ impl Rocks {
         self.write_durably(batch).expect("written");
     }
 
-    /// Makes a closed database one from before there were exemplars.
+    /// Converts a closed database to the layout from before exemplars existed.
     pub(crate) fn drop_notes(path: &Path) {
         let cache = Cache::new_lru_cache(1 << 20);
         let mut db = DB::open_cf_descriptors(&database_options(16), path, families(&cache)).expect("opened");
         db.drop_cf(NOTES).expect("dropped");
     }
 
-    /// A segment's rows without what depends on the replica.
+    /// A segment's rows, without the key prefix that differs between replicas.
     pub(crate) fn pages(&self, segment: SegmentKey) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut options = read_options();
         options.set_iterate_lower_bound(segment.data_prefix());
@@ -590,7 +594,7 @@ fn rows_options(cache: &Cache) -> Options {
 
 fn index_options(cache: &Cache) -> Options {
     let mut table = table_options(cache);
-    // Most label pairs that are asked for occur in few shards.
+    // Most label pairs that queries look up occur in few shards.
     table.set_bloom_filter(10.0, false);
     let mut index = rows_options(cache);
     index.set_block_based_table_factory(&table);
@@ -617,7 +621,7 @@ fn read_options() -> ReadOptions {
 
 fn opening_error(path: &Path, options: &EngineOptions, error: rocksdb::Error) -> StorageError {
     let text = error.to_string();
-    // RocksDB has no kind of its own for this: "While lock file: ...: Resource temporarily unavailable".
+    // RocksDB has no error kind for this: "While lock file: ...: Resource temporarily unavailable".
     if error.kind() == rocksdb::ErrorKind::IOError && text.contains("lock ") {
         return StorageError::InUse { dir: options.dir.clone(), source: error.into() };
     }

@@ -1,4 +1,4 @@
-//! The samples on disk: how they get there, how they are written anew, and how they go.
+//! Segments, the samples on disk: flushing, compaction, downsampling, deletion and retention.
 
 pub(crate) mod classes;
 pub(crate) mod day_rows;

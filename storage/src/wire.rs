@@ -1,12 +1,12 @@
-//! Reads fields from bytes that may be damaged.
+//! A bounds-checked reader for fields in bytes that may be corrupt.
 //!
-//! Writers append to a `Vec<u8>`. A [`Reader`] never panics and never allocates: whatever does not fit
-//! is `None`, and the caller says which file or key was damaged. Fixed-width numbers are little-endian;
-//! big-endian occurs in keys only (`keys.rs`).
+//! Writers append to a `Vec<u8>`. A [`Reader`] never panics and never allocates: a field that does not fit
+//! gives `None`, and the caller reports which file or key is corrupt. Fixed-width numbers are little-endian;
+//! big-endian occurs only in keys (`keys.rs`).
 
 use saturn_model::varint::{split_varint, unzigzag};
 
-/// What is left to read.
+/// A cursor over the unread bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
@@ -65,14 +65,14 @@ impl<'a> Reader<'a> {
         self.varint().map(unzigzag)
     }
 
-    /// A number of items that take at least one more byte each. A larger number is invalid and must not be
-    /// allocated.
+    /// Reads a count of items that each take at least one more byte. A count above the remaining length is
+    /// invalid, so it is never allocated.
     pub(crate) fn count(&mut self) -> Option<usize> {
         let count = usize::try_from(self.varint()?).ok()?;
         (count <= self.rest.len()).then_some(count)
     }
 
-    /// Text after its length.
+    /// Reads a length-prefixed string.
     pub(crate) fn text(&mut self) -> Option<&'a str> {
         let len = self.count()?;
         std::str::from_utf8(self.take(len)?).ok()

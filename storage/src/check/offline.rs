@@ -1,9 +1,9 @@
-//! Inspects a data directory that no process has open, and checks whether it is intact. It never changes
-//! anything.
+//! Offline inspection and verification of a data directory that no node has open. It never modifies the
+//! directory.
 //!
-//! It takes the lock that keeps two nodes apart in shared mode: several tools can run at the same time, and no
-//! node can start meanwhile. The log is judged as at a start (`wal/replay.rs`); `check.rs` checks the content of
-//! RocksDB.
+//! The inspector takes the node's directory lock in shared mode, so several tools can run at the same time
+//! and no node can start meanwhile. The WAL is validated as at startup (`wal/replay.rs`); `check.rs` verifies
+//! the content of RocksDB.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -20,7 +20,7 @@ use crate::segments::kept::Kind;
 use crate::segments::keys::{FORMAT_VERSION, INDEX_SERIES, KeptSegment, SegmentKey, SeriesKey, SeriesRow};
 use crate::wal::{self, AppendRecord, Replayed, Sink};
 
-/// A data directory, open for reading.
+/// Read-only handle to a data directory that no node has open.
 #[derive(Debug)]
 pub struct Offline {
     dir: PathBuf,
@@ -29,48 +29,48 @@ pub struct Offline {
     _lock: Option<File>,
 }
 
-/// What a data directory holds.
+/// Statistics of a data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OfflineStats {
-    /// Version of the format, as the node that had it open last wrote it.
+    /// The format version that the last node to open the directory wrote.
     pub format_version: u32,
     /// Shards with live segments.
     pub shards: u64,
-    /// Live segments: one shard's samples of one window, of one flush or merge.
+    /// Live segments. A segment holds one shard's samples of one window from one flush or compaction.
     pub segments: u64,
-    /// Different windows that they are of.
+    /// Distinct windows that have live segments.
     pub windows: u64,
-    /// Tombstones that hide samples of them.
+    /// Tombstones that hide samples of live segments.
     pub tombstones: u64,
-    /// Series with a label record. One that was away for a while counts again.
+    /// Series with a label record. A series that returned after a period of inactivity counts again.
     pub series: u64,
-    /// Samples in live segments, of one time several if segments overlap.
+    /// Samples in live segments. A timestamp counts several times if segments overlap.
     pub samples: u64,
-    /// Time of the first and the last of them, in milliseconds.
+    /// Timestamps of the first and the last sample, in milliseconds.
     pub range_ms: Option<(i64, i64)>,
-    /// Bytes of tables with samples, those of kept samples included.
+    /// Size of the table files with samples, including downsampled data.
     pub data_bytes: u64,
-    /// Of it, samples that are kept of every five minutes.
+    /// The part of `data_bytes` in the five-minute tier.
     pub five_minutes_bytes: u64,
-    /// Of it, samples that are kept of half-hours.
+    /// The part of `data_bytes` in the 30-minute tier.
     pub half_hours_bytes: u64,
-    /// Of it, samples that are kept of quarter-days.
+    /// The part of `data_bytes` in the six-hour tier.
     pub quarter_days_bytes: u64,
     /// Bytes of tables with label records and day rows.
     pub index_bytes: u64,
-    /// Bytes of tables that say what is live.
+    /// Bytes of tables with the list of live segments and other engine state.
     pub meta_bytes: u64,
-    /// Bytes of the database's other files: its own log, manifests, messages.
+    /// Bytes of RocksDB's other files: its own WAL, manifests and info logs.
     pub other_bytes: u64,
     /// Files of the write-ahead log.
     pub wal_segments: u64,
-    /// Their bytes.
+    /// Total size of the WAL files.
     pub wal_bytes: u64,
-    /// Records that a start would replay, as far as the log can be read.
+    /// WAL records that a startup would replay, as far as the WAL is readable.
     pub wal_records: u64,
-    /// Samples in them.
+    /// Samples in these records.
     pub wal_samples: u64,
-    /// Series that begin in them.
+    /// Series that these records create.
     pub wal_new_series: u64,
 }
 
@@ -79,49 +79,49 @@ pub struct OfflineStats {
 pub struct SegmentInfo {
     /// The shard.
     pub shard: ShardId,
-    /// Number of the flush or merge that wrote it.
+    /// Number of the flush or compaction that wrote the segment.
     pub number: u64,
-    /// First millisecond of its window.
+    /// First millisecond of the segment's window.
     pub window_start_ms: i64,
-    /// Time of its first sample, in milliseconds.
+    /// Timestamp of the first sample, in milliseconds.
     pub first_ms: i64,
-    /// Time of its last sample, in milliseconds.
+    /// Timestamp of the last sample, in milliseconds.
     pub last_ms: i64,
-    /// Series that it has.
+    /// The number of series.
     pub series: u64,
-    /// Samples that it has.
+    /// The number of samples.
     pub samples: u64,
 }
 
 /// A series and its chunks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SeriesInfo {
-    /// Whose it is.
+    /// The tenant that owns the series.
     pub tenant: TenantId,
-    /// Its labels.
+    /// The labels of the series.
     pub labels: Labels,
     /// The shard.
     pub shard: ShardId,
-    /// Its number in the shard on this node.
+    /// The number of the series within its shard on this node.
     pub ordinal: u32,
-    /// Its chunks by segment, or why those of a segment cannot be read.
+    /// The chunks of the series per segment, or the error that made a segment's chunks unreadable.
     pub segments: Vec<(SegmentInfo, Result<Vec<ChunkInfo>, String>)>,
 }
 
-/// One append in the log.
+/// Summary of one append record in the WAL.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogRecord {
     /// The shard.
     pub shard: ShardId,
-    /// Whose samples.
+    /// The tenant that owns the samples.
     pub tenant: TenantId,
-    /// Bytes in the log.
+    /// Size of the record in bytes.
     pub bytes: u64,
-    /// Series that begin here.
+    /// Series that the record creates.
     pub new_series: u64,
-    /// Series that have samples here.
+    /// Series that have samples in the record.
     pub series: u64,
-    /// Samples, native histograms among them.
+    /// Samples, including native histograms.
     pub samples: u64,
     /// Times of the oldest and newest sample, in milliseconds.
     pub range_ms: Option<(i64, i64)>,
@@ -142,7 +142,7 @@ impl LogRecord {
     }
 }
 
-/// Gives each record of the log to a function.
+/// Replay sink that passes a summary of each WAL record to a function.
 struct Each<F>(F);
 
 impl<F: FnMut(LogRecord)> Sink for Each<F> {
@@ -153,11 +153,11 @@ impl<F: FnMut(LogRecord)> Sink for Each<F> {
 }
 
 impl Offline {
-    /// Opens `dir`, a node's data directory or the folder `storage` in it.
+    /// Opens `dir`, which is a node's data directory or its `storage` subdirectory.
     ///
     /// # Errors
-    /// `Invalid` if it is no data directory, `InUse` if a node has it open, `Corrupt` if the live segments cannot
-    /// be determined.
+    /// `Invalid` if it is not a data directory, `InUse` if a node has it open, `Corrupt` if the live segments
+    /// cannot be determined.
     pub fn open(dir: &Path) -> Result<Self, StorageError> {
         let dir = storage_dir(dir)?;
         let lock = lock(&dir)?;
@@ -166,7 +166,7 @@ impl Offline {
         Ok(Self { dir, rocks, meta, _lock: lock })
     }
 
-    /// Counts. A log that is damaged counts as far as it can be read.
+    /// Computes statistics. A corrupt WAL is counted as far as it is readable.
     ///
     /// # Errors
     /// `Corrupt` if label records cannot be read; `Unavailable` on IO errors.
@@ -208,7 +208,7 @@ impl Offline {
         stats.wal_bytes = bytes_in(&wal_dir)?;
         let listed = wal::list_log_files(&wal_dir).map_err(|e| StorageError::io("list", &wal_dir, e))?;
         stats.wal_segments = listed.len() as u64;
-        // `verify` reports damage of the log.
+        // Errors are ignored here, because `verify` reports WAL corruption.
         let _ = self.log_records(|record| {
             stats.wal_records += 1;
             stats.wal_samples += record.samples;
@@ -224,11 +224,12 @@ impl Offline {
         segments
     }
 
-    /// The first `limit` series that have a label record and satisfy all matchers, of one tenant or of all, with
-    /// their chunks, by shard and ordinal. Series that are in the log only are not among them.
+    /// Returns the first `limit` series that have a label record and satisfy all matchers, with their chunks,
+    /// ordered by shard and ordinal. Searches one tenant or all. Series that exist only in the WAL are not
+    /// included.
     ///
     /// # Errors
-    /// `Corrupt` if label records cannot be read. Chunks that cannot be read are said so in the answer.
+    /// `Corrupt` if label records cannot be read. Unreadable chunks are reported in the result.
     pub fn series(
         &self,
         tenant: Option<&TenantId>,
@@ -266,19 +267,19 @@ impl Offline {
         Ok(found.into_iter().map(|(_, series)| series).collect())
     }
 
-    /// Gives the records of the log that a start would replay to `each`, in their order.
+    /// Passes the WAL records that a startup would replay to `each`, in order.
     ///
     /// # Errors
-    /// `Corrupt` at the place where a start would fail; the records before it were passed.
+    /// `Corrupt` at the position where a startup would fail; the records before it were passed.
     pub fn log_records(&self, each: impl FnMut(LogRecord)) -> Result<(), StorageError> {
         wal::inspect(&self.dir.join("wal"), self.meta.replay_from, &mut Each(each)).map(|_| ())
     }
 
-    /// Reads everything in `dir` and says what is damaged. See [`Offline::open`] for `dir`.
+    /// Reads everything in `dir` and reports any corruption. See [`OfflineInspector::open`] for `dir`.
     ///
     /// # Errors
-    /// `Invalid` if it is no data directory, `InUse` if a node has it open, `Unavailable` on IO errors. Damage is no
-    /// error.
+    /// `Invalid` if it is not a data directory, `InUse` if a node has it open, `Unavailable` on IO errors.
+    /// Corruption is not an error.
     pub fn verify(dir: &Path) -> Result<CheckReport, StorageError> {
         let dir = storage_dir(dir)?;
         let _lock = lock(&dir)?;
@@ -287,7 +288,7 @@ impl Offline {
         let checked =
             Rocks::open_read_only(&rocks_dir).and_then(|rocks| check::check(&rocks, &Unhurried, &mut report));
         let meta = checked.or_else(|error| note(&dir, error, &mut report).map(|()| None))?;
-        // Without `meta`, the beginning of the log is unknown; the files that exist can still be read.
+        // Without `meta`, the start of the WAL is unknown, but the existing files can still be read.
         let replay_from = match meta {
             Some(meta) => meta.replay_from,
             None => wal::list_log_files(&dir.join("wal")).unwrap_or_default().first().copied(),
@@ -311,7 +312,7 @@ impl SegmentInfo {
     }
 }
 
-/// Reads as fast as it can; nothing goes meanwhile.
+/// Observer for offline checks: it never throttles, and all segments stay live.
 struct Unhurried;
 
 impl Watch for Unhurried {
@@ -343,7 +344,7 @@ fn verify_log(dir: &Path, replay_from: Option<u64>, report: &mut CheckReport) ->
     checked.or_else(|error| note(dir, error, report))
 }
 
-/// Damage goes to the report; other errors stay errors.
+/// Adds a corruption error to the report, and returns any other error.
 pub(crate) fn note(dir: &Path, error: StorageError, report: &mut CheckReport) -> Result<(), StorageError> {
     let StorageError::Corrupt { path, offset, reason } = error else {
         return Err(error);
@@ -354,7 +355,7 @@ pub(crate) fn note(dir: &Path, error: StorageError, report: &mut CheckReport) ->
     Ok(())
 }
 
-/// The folder with the engine's files.
+/// Finds the directory with the engine's files.
 fn storage_dir(dir: &Path) -> Result<PathBuf, StorageError> {
     let candidates = [dir.to_owned(), dir.join("storage")];
     let found = candidates.into_iter().find(|dir| dir.join("rocks").is_dir() && dir.join("wal").is_dir());
@@ -363,7 +364,8 @@ fn storage_dir(dir: &Path) -> Result<PathBuf, StorageError> {
     })
 }
 
-/// Keeps nodes out until the file is closed. `None` if there is no file to lock.
+/// Takes a shared lock that keeps nodes from starting until the file is closed. Returns `None` if there is no
+/// lock file.
 fn lock(dir: &Path) -> Result<Option<File>, StorageError> {
     let path = dir.join("rocks").join("LOCK");
     let file = match File::open(&path) {
@@ -380,7 +382,7 @@ fn lock(dir: &Path) -> Result<Option<File>, StorageError> {
     }
 }
 
-/// Bytes of the files in a folder.
+/// Total size of the files in a directory.
 fn bytes_in(dir: &Path) -> Result<u64, StorageError> {
     let sum = || -> io::Result<u64> {
         let mut bytes = 0;

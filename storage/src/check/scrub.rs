@@ -1,9 +1,9 @@
-//! The scrub: regularly reads everything on disk, to find damage while other replicas are intact.
+//! The scrub: periodically reads all data on disk, to find corruption while other replicas are still intact.
 //!
-//! It reads the files through its own read-only handle (`rocks/read_only.rs`), no faster than the engine's
-//! options allow, while appends, queries, flushes and merges continue. `check.rs` defines the checks; then it
-//! reads the log as a start would. Merges skip damaged segments from then on, and the report and the log name the
-//! damage. Reads of damaged series fail; all others work.
+//! The scrub reads the files through its own read-only handle (`rocks/read_only.rs`), at the rate that the
+//! engine's options allow, while appends, queries, flushes and compactions continue. It runs the checks of
+//! `check.rs`, and then reads the WAL as a startup would. Corruption is reported and logged, and later
+//! compactions skip the corrupt segments. Reads of corrupt series fail; all other reads succeed.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -22,15 +22,16 @@ use crate::segments::keys::SegmentKey;
 use crate::segments::{live, merge};
 use crate::wal::{self, AppendRecord, Sink};
 
-/// How often everything is read at most, if readings differ.
+/// Maximum number of passes over the data if their results differ.
 const ATTEMPTS: u32 = 5;
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// A wait for the rate is worth it from here on.
+/// Shortest wait for the rate limit; shorter waits are skipped.
 const LEAST_WAIT: Duration = Duration::from_millis(5);
-/// Damaged places that the log names one by one.
+/// Maximum number of corruptions that are logged individually.
 const LOGGED_MAX: usize = 20;
 
-/// Bounds the rate, ends with the engine, and knows which segments are live.
+/// The scrub's observer: limits the read rate, stops when the engine closes, and looks up which segments are
+/// live.
 struct Pace<'a> {
     store: &'a Store,
     started: Instant,
@@ -65,7 +66,7 @@ impl Watch for Pace<'_> {
     }
 }
 
-/// The thread: a scrub at every interval, until the engine is closed.
+/// The scrub thread: runs a scrub at every interval until the engine is closed.
 pub(crate) fn run_guarded(store: &Store) {
     let run = || {
         let Some(interval) = store.options.scrub_interval else {
@@ -103,13 +104,13 @@ pub(crate) fn scrub(store: &Store) -> Result<CheckReport, StorageError> {
         else {
             continue;
         };
-        // Kept samples are made anew of all samples.
+        // Downsampled data can be rebuilt from the raw samples.
         if !live::forget_kept(store, shard, number)? {
             merge::leave_alone(store, shard, first_ms);
         }
     }
     if report.damage.iter().any(|damage| damage.file.starts_with("wal/")) {
-        // Memory also has everything that is in the log: after a flush the log begins behind the damage.
+        // The head holds everything that is in the WAL, so after a flush the WAL starts past the corruption.
         store.flush_signal.request();
     }
     for damage in report.damage.iter().take(LOGGED_MAX) {
@@ -126,14 +127,15 @@ pub(crate) fn scrub(store: &Store) -> Result<CheckReport, StorageError> {
     Ok(report)
 }
 
-/// Reads everything until two readings in a row agree. RocksDB replaces files of the index and its own log while
-/// they are read, and that can look like damage.
+/// Reads all data until a pass is clean or two consecutive passes agree. RocksDB replaces index files and its
+/// own WAL during a pass, which can look like corruption.
 fn read_everything(dir: &Path, pace: &Pace<'_>) -> Result<CheckReport, StorageError> {
     let mut before: Option<CheckReport> = None;
     for attempt in 1.. {
         let mut report = CheckReport::default();
         let opened = {
-            // Segments that a row calls live must be in the same view: no commit may happen while it is taken.
+            // The view must contain all segments that its rows list as live, so no commit may happen while it
+            // is opened.
             let _no_commit = pace.store.next_segment.lock();
             Rocks::open_read_only(dir)
         };
@@ -166,8 +168,8 @@ fn read_everything(dir: &Path, pace: &Pace<'_>) -> Result<CheckReport, StorageEr
     unreachable!("the last attempt returns")
 }
 
-/// Reads the log that a start would replay. Records that are being written look like the torn tail of a power
-/// cut, and are ignored. If a flush removes files meanwhile, another reading follows.
+/// Reads the WAL that a startup would replay. Records that are being written look like a torn tail after a
+/// power cut, and are ignored. If a flush removes files meanwhile, another pass follows.
 fn read_log(pace: &Pace<'_>, replay_from: Option<u64>, report: &mut CheckReport) -> Result<(), StorageError> {
     let dir = &pace.store.options.dir;
     let mut records = Records { pace, read: 0, bytes: 0, closed: false };
@@ -181,7 +183,7 @@ fn read_log(pace: &Pace<'_>, replay_from: Option<u64>, report: &mut CheckReport)
     }
 }
 
-/// Counts the records of the log.
+/// Replay sink that counts the WAL records.
 struct Records<'a> {
     pace: &'a Pace<'a>,
     read: u64,

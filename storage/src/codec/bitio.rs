@@ -1,8 +1,8 @@
-//! Streams of bits, least significant bit of each byte first, and the small number helpers of the codec.
+//! Bit streams (least significant bit of each byte first) and small integer helpers for the codec.
 //!
 //! A [`BitReader`] never panics and never reads beyond its bytes. Neither type knows what the bits mean.
 
-/// How many bits `value` takes: 0 for 0, 64 for `u64::MAX`.
+/// The number of bits that `value` needs: 0 for 0, 64 for `u64::MAX`.
 pub(super) fn bit_length(value: u64) -> u32 {
     u64::BITS - value.leading_zeros()
 }
@@ -81,14 +81,14 @@ fn last_word_at(bytes: &[u8], at: usize) -> u64 {
     rest.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte))
 }
 
-/// What one look at the bytes shows at least.
+/// Minimum number of valid bits that one peek returns.
 const PEEK_BITS: u32 = 57;
 
 /// Reads what a [`BitWriter`] wrote.
 #[derive(Clone, Debug)]
 pub(super) struct BitReader<'a> {
     bytes: &'a [u8],
-    /// The next bit.
+    /// Position of the next bit.
     at: usize,
 }
 
@@ -102,7 +102,7 @@ impl<'a> BitReader<'a> {
         word_at(self.bytes, self.at >> 3) >> (self.at & 7)
     }
 
-    /// Moves on; `None` beyond the end.
+    /// Advances by `bits` bits. Returns `None` if that passes the end.
     pub(super) fn skip(&mut self, bits: u32) -> Option<()> {
         self.at += bits as usize;
         (self.at <= self.bytes.len() * 8).then_some(())
@@ -119,7 +119,8 @@ impl<'a> BitReader<'a> {
         Some(value & low_mask(width))
     }
 
-    /// Counts one bits up to the next zero bit and takes them all, at most `max` of them.
+    /// Reads a unary number: counts and consumes one bits up to the next zero bit. Returns `None` for more
+    /// than `max`.
     pub(super) fn get_unary(&mut self, max: usize) -> Option<usize> {
         let mut ones = 0;
         loop {
@@ -137,7 +138,8 @@ impl<'a> BitReader<'a> {
         }
     }
 
-    /// A number in Rice's code: a quotient of at most `max` in unary, and `rest` (less than 32) bits.
+    /// Reads a Rice-coded number: a unary quotient of at most `max`, and `rest` (less than 32) remainder
+    /// bits.
     #[inline]
     pub(super) fn get_rice(&mut self, rest: u32, max: usize) -> Option<usize> {
         let word = self.peek();
@@ -151,7 +153,7 @@ impl<'a> BitReader<'a> {
         (ones as usize <= max).then_some(((ones as usize) << rest) + usize::try_from(low).ok()?)
     }
 
-    /// [`BitReader::get_rice`] for each of `numbers`. Several are taken from one look at the bytes.
+    /// Fills `numbers` as [`BitReader::get_rice`] would, but decodes several numbers per peek.
     pub(super) fn get_rices(&mut self, rest: u32, max: usize, numbers: &mut [u32]) -> Option<()> {
         let (mut word, mut used) = (self.peek(), 0_u32);
         for number in numbers {
@@ -178,7 +180,7 @@ impl<'a> BitReader<'a> {
         self.skip(used)
     }
 
-    /// How many bytes were begun.
+    /// The number of bytes consumed, including a partial last byte.
     pub(super) fn bytes_used(&self) -> usize {
         bytes_of_bits(self.at)
     }

@@ -1,11 +1,11 @@
-//! From `f64` to whole numbers and back, bit for bit.
+//! Lossless conversion between `f64` values and scaled integers.
 //!
 //! A value is decimal with exponent `e` if `m / 10^e` (one IEEE 754 division, rounded to nearest even) has
-//! its bits for a whole `m` below 2^53 (2^63 for `e` = 0). Values that are nearly so are `m / 10^e` or
-//! `m * 10^-e` plus a residual, counted in representable numbers (units in the last place).
+//! the same bits for an integer `m` below 2^53 (2^63 for `e` = 0). Near-decimal values are `m / 10^e` or
+//! `m * 10^-e` plus a residual, counted in units in the last place.
 //!
-//! Multiplication, division and rounding are exact operations of IEEE 754, so the choice made here is the
-//! same on every machine. 10^e is exact up to 22; 10^-e is the literal's nearest number.
+//! IEEE 754 defines multiplication, division and rounding exactly, so the choices made here are the same on
+//! every machine. 10^e is exact up to e = 22; 10^-e is the double nearest to its literal.
 
 use saturn_model::varint::zigzag;
 
@@ -19,43 +19,43 @@ const POWERS: [f64; 16] =
     [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15];
 const FRACTIONS: [f64; 16] =
     [1e0, 1e-1, 1e-2, 1e-3, 1e-4, 1e-5, 1e-6, 1e-7, 1e-8, 1e-9, 1e-10, 1e-11, 1e-12, 1e-13, 1e-14, 1e-15];
-/// 2^53: whole numbers below are exact in `f64`.
+/// 2^53: integers below this limit are exact in `f64`.
 const EXACT_LIMIT: f64 = 9_007_199_254_740_992.0;
 /// 2^63.
 const WHOLE_LIMIT: f64 = 9_223_372_036_854_775_808.0;
-/// So many values, evenly spaced, choose an exponent.
+/// The number of evenly spaced values that are sampled to choose an exponent.
 const SAMPLE: usize = 16;
-/// So many pairs of neighbours choose the exponent of a near-decimal column.
+/// The number of adjacent pairs that are sampled to choose the exponent of a near-decimal column.
 const NEAR_SAMPLE: usize = 8;
 
-/// The whole number nearest to a value below 2^63; any number for others.
+/// Converts an integral value below 2^63 to an integer. The result is meaningless for other values.
 #[expect(clippy::cast_possible_truncation, reason = "whole and below 2^63, or the result is checked")]
 fn whole(value: f64) -> i64 {
     value as i64
 }
 
-/// The value nearest to a whole number.
+/// Converts an integer to the nearest double.
 #[expect(clippy::cast_precision_loss, reason = "numbers from 2^53 on were checked to be exact")]
 pub(super) fn real(number: i64) -> f64 {
     number as f64
 }
 
-/// A whole number for each bit pattern, in the order of the values; its own inverse.
+/// Maps a bit pattern to an integer that sorts like the float value. The function is its own inverse.
 pub(super) fn ordered(bits: i64) -> i64 {
     bits ^ ((bits >> 63).cast_unsigned() >> 1).cast_signed()
 }
 
-/// The place of a value in the order of all values.
+/// The rank of a value in the order of all doubles.
 pub(super) fn place(value: f64) -> i64 {
     ordered(value.to_bits().cast_signed())
 }
 
-/// The value at a place.
+/// The value with this rank; the inverse of [`rank`].
 pub(super) fn value_at(place: i64) -> f64 {
     f64::from_bits(ordered(place).cast_unsigned())
 }
 
-/// How whole numbers become values.
+/// The scaling that converts integers to values.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Scale {
     /// `m / 10^e`
@@ -73,7 +73,7 @@ impl Scale {
         }
     }
 
-    /// The same for the decoder.
+    /// The equivalent conversion for the decoder.
     pub(super) fn finish(self) -> Finish {
         match self {
             Self::Divide(0) => Finish::Whole,
@@ -82,7 +82,7 @@ impl Scale {
         }
     }
 
-    /// The number whose value is near `value`, if it is in the exact range.
+    /// Returns the integer whose value is nearest to `value`, if it is in the exact range.
     pub(super) fn near(self, value: f64) -> Option<i64> {
         let (Self::Divide(exponent) | Self::Multiply(exponent)) = self;
         let scaled = (value * POWERS[usize::from(exponent)]).round_ties_even();
@@ -92,10 +92,10 @@ impl Scale {
 
 /// The `m` of a decimal value.
 pub(super) fn decimal(value: f64, exponent: u8) -> Option<i64> {
-    // -0 is its own product, but no whole number.
+    // -0 survives the scaling unchanged, but no integer represents it.
     let negative_zero = value.to_bits() == 1 << 63;
     if exponent == 0 {
-        // The division would change nothing, but take most of the time.
+        // The division would change nothing, but would take most of the time.
         let fits = value.abs() < WHOLE_LIMIT && value.round_ties_even() == value;
         return (fits && !negative_zero).then(|| whole(value));
     }
@@ -110,13 +110,14 @@ fn exponent_of(value: f64, least: u8) -> Option<u8> {
     (least..=EXPONENT_MAX).find(|exponent| decimal(value, *exponent).is_some())
 }
 
-/// The exponent for a column: one digit more for all is weighed against patches for the few that need it.
-/// `None` if hardly any value is decimal.
+/// Chooses the exponent for a column by weighing one more digit for all values against patches for the few
+/// that need it. `needs` counts the values by the exponent that they need; the last entry counts non-decimal
+/// values.
 fn choose_exponent(needs: &[u32; 17], total: u32) -> Option<u8> {
     let mut best = None;
     let mut patched: u32 = needs[16];
     for exponent in (0..=EXPONENT_MAX).rev() {
-        // A digit is 3.3 bits, a patch about 80: tenths of bits.
+        // Costs are in tenths of bits: a digit takes 3.3 bits, a patch about 80.
         let cost = u64::from(patched) * 800 + u64::from(total) * u64::from(exponent) * 33;
         if best.is_none_or(|(least, _)| cost <= least) {
             best = Some((cost, exponent));
@@ -146,7 +147,7 @@ pub(super) fn decimals(values: &[f64], numbers: &mut Vec<i64>, patches: &mut Vec
         if decimals_at(values, exponent, numbers, patches) {
             return Some(exponent);
         }
-        // The sample missed values with more digits: weigh again with what did not fit.
+        // The sample missed values with more digits, so choose again using the values that did not fit.
         let mut needs = [0_u32; 17];
         needs[usize::from(exponent)] = u32::try_from(values.len() - patches.len()).ok()?;
         for index in patches.iter().take(limit + 1) {
@@ -161,7 +162,8 @@ pub(super) fn decimals(values: &[f64], numbers: &mut Vec<i64>, patches: &mut Vec
     None
 }
 
-/// [`decimals`] with a known exponent. Whether enough values are decimal with it; stops early if not.
+/// Like [`decimals`], with a given exponent. Returns whether enough values are decimal with it; stops early
+/// if not.
 pub(super) fn decimals_at(
     values: &[f64],
     exponent: u8,
@@ -188,7 +190,7 @@ pub(super) fn decimals_at(
     true
 }
 
-/// The scale that makes the cheapest near-decimal column of `values`, by a sample of neighbours.
+/// Chooses the scale with the cheapest near-decimal encoding of `values`, from a sample of adjacent pairs.
 pub(super) fn near_scale(values: &[f64]) -> Option<Scale> {
     let mut best = None;
     for exponent in 0..=EXPONENT_MAX {
@@ -204,7 +206,7 @@ pub(super) fn near_scale(values: &[f64]) -> Option<Scale> {
     Some(if multiply { Scale::Multiply(exponent) } else { Scale::Divide(exponent) })
 }
 
-/// Bits of the differences and residuals of a sample.
+/// The cost in bits of the differences and residuals of the sampled pairs.
 fn near_cost(values: &[f64], scale: Scale) -> Option<u64> {
     let pairs = values.len() - 1;
     let take = pairs.min(NEAR_SAMPLE);

@@ -1,5 +1,4 @@
-//! Chunks of native histograms: whatever they hold comes back, damage does no harm, the bytes stay, and what
-//! they cost.
+//! Tests of native histogram chunks: round trips, corrupt input, format stability and size.
 
 use std::fmt::Write as _;
 
@@ -22,7 +21,7 @@ fn decode(chunk: &[u8]) -> Option<Vec<Arc<Histogram>>> {
     Some(histograms)
 }
 
-/// All that tells histograms from others.
+/// Returns the bytes of each histogram, for exact comparison.
 fn bytes(histograms: &[Arc<Histogram>]) -> Vec<Vec<u8>> {
     let bytes = |histogram: &Arc<Histogram>| {
         let mut bytes = Vec::new();
@@ -98,7 +97,7 @@ fn of_layout(
     histogram
 }
 
-/// A few layouts, and histograms of them: counters, or any bits at all.
+/// Generates histograms with a few layouts, either as counters or with arbitrary bits.
 fn any_histograms() -> impl Strategy<Value = Vec<Arc<Histogram>>> {
     let layouts = proptest::collection::vec(any_layout(), 1..4);
     let samples =
@@ -164,14 +163,15 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// From 0 to 1.
+    /// A random number from 0 to 1.
     fn fraction(&mut self) -> f64 {
         f64::from(u32::try_from(self.next() >> 32).expect("32 bits")) / f64::from(u32::MAX)
     }
 }
 
-/// What an HTTP server's latencies make of schema 3: `requests` more in each sample, log-normal around 20 ms,
-/// 1 in 100 around a second, in milliseconds of whole microseconds. Buckets appear when they are first hit.
+/// Simulates an HTTP server's latency histogram in schema 3. Each sample adds `requests` observations:
+/// log-normal around 20 ms, with 1 in 100 around a second, in milliseconds with microsecond precision.
+/// Buckets appear when they are first hit.
 fn latencies(samples: usize, requests: usize) -> Vec<Arc<Histogram>> {
     let mut random = Random(1);
     let mut buckets: BTreeMap<i32, f64> = BTreeMap::new();
@@ -257,7 +257,7 @@ fn the_format_is_pinned() {
     assert_eq!(cases, golden().len());
 }
 
-/// Prints what `testdata/codec/histograms-v1.txt` holds, for cases that are new.
+/// Prints the lines of `testdata/codec/histograms-v1.txt`, for adding new cases.
 #[test]
 #[ignore = "prints golden lines"]
 fn print_golden_histograms() {

@@ -1,14 +1,14 @@
-//! A chunk of native histograms.
+//! Chunk encoding for native histograms.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
-//! | kind | 1 | bits 0-2: class 6, which no chunk of values has; bit 3: the counts are left out; bit 4: has stale markers; bit 5: 0; bits 6-7: version 1 |
+//! | kind | 1 | bits 0-2: class 6, which no chunk of values has; bit 3: the counts are omitted; bit 4: has stale markers; bit 5: 0; bits 6-7: version 1 |
 //! | count | varint | number of histograms, 1 to 1,024 |
 //! | layouts | varint | how many, 1 or more |
 //! | per layout | see below | in order of first use |
 //! | columns | rest | per column the length in bytes (varint), and a chunk of values (`values.rs`) |
 //!
-//! A layout is all of a histogram that is no count:
+//! A layout consists of all fields of a histogram other than its counts and its sum:
 //!
 //! | field | bytes | content |
 //! |---|---|---|
@@ -19,15 +19,15 @@
 //! | bounds | varint, 8 each | number of custom bounds, and their bits |
 //!
 //! Columns, in this order: with more than one layout, the number of each histogram's layout, from 0; the
-//! counts, unless they are left out; the zero counts; the sums; then one column for each bucket that any layout
-//! has, positive side first, ascending by index, with the counts of those histograms whose layout has it.
+//! counts, unless they are omitted; the zero counts; the sums; then one column for each bucket that any
+//! layout has, positive side first, ascending by index, with the counts of those histograms whose layout has
+//! it.
 //!
-//! Counts are left out if each is no NaN and, bit for bit, the zero count plus the buckets, added up from the left,
-//! positive side first: of counters of whole numbers that is so.
+//! Counts are omitted if none is NaN and each equals, bit for bit, the zero count plus the buckets, summed
+//! from the left, positive side first. This holds for integer counters.
 //!
-//! Bucket counts are cumulative in time only, so a column is much like a counter's. The same values in the
-//! order of buckets within each histogram, as Prometheus has them, would need each bucket's rate again in
-//! every sample.
+//! Bucket counts are cumulative in time only, so a column resembles a counter's. Storing the same values in
+//! bucket order within each histogram, as Prometheus does, would repeat each bucket's rate in every sample.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -39,10 +39,10 @@ use super::values::{decode_values, encode_values};
 use super::{Effort, FORMAT_VERSION, Scratch, VERSION_SHIFT};
 use crate::wire::Reader;
 
-/// Most histograms of one chunk.
+/// Maximum number of histograms in one chunk.
 pub(crate) const HISTOGRAMS_MAX: usize = 1024;
-/// A chunk with this many numbers takes no more histograms. With [`BUCKETS_MAX`] buckets it has 128 then, so
-/// that a 2 h window in milliseconds has fewer chunks than the 16-bit part number of a page can count.
+/// A chunk with this many numbers accepts no more histograms. With [`BUCKETS_MAX`] buckets it then holds 128,
+/// so a 2 h window with a sample per millisecond has fewer chunks than a page's 16-bit part number can count.
 const NUMBERS_MAX: usize = 1 << 20;
 
 const CLASS: u8 = 6;
@@ -50,7 +50,7 @@ const CLASS_MASK: u8 = 7;
 const COUNTS_LEFT_OUT: u8 = 0x08;
 const STALE: u8 = 0x10;
 
-/// What is no count of a histogram.
+/// The fields of a histogram other than its counts and its sum.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Layout {
     hint: CounterResetHint,
@@ -62,7 +62,7 @@ struct Layout {
     bounds: Vec<u64>,
 }
 
-/// A bucket among all of a chunk: negative side or not, index.
+/// Identifies a bucket within a chunk: whether it is on the negative side, and its index.
 type Bucket = (bool, i32);
 
 impl Layout {
@@ -152,10 +152,10 @@ fn read_spans(reader: &mut Reader<'_>) -> Option<Vec<Span>> {
     Some(read)
 }
 
-/// The distinct layouts of a chunk, and the columns that they need.
+/// Maps the buckets of a chunk's distinct layouts to columns.
 #[derive(Debug, Default)]
 struct Columns {
-    /// Per layout the columns of its buckets, in their order.
+    /// For each layout, the column of each of its buckets, in bucket order.
     of_layout: Vec<Vec<usize>>,
     /// Number of columns.
     len: usize,
@@ -175,12 +175,12 @@ impl Columns {
     }
 }
 
-/// The numbers that a histogram consists of, as far as sizes are concerned.
+/// The number of counts and sums in a histogram, which determines chunk sizes.
 fn numbers(histogram: &Histogram) -> usize {
     3 + histogram.positive.counts().len() + histogram.negative.counts().len()
 }
 
-/// How many of the histograms, from the first on, make the next chunk, and how many numbers that are.
+/// Returns how many of the leading histograms form the next chunk, and how many numbers they contain.
 pub(crate) fn next_chunk(histograms: &[Arc<Histogram>]) -> (usize, usize) {
     let mut sum = 0;
     let mut len = 0;
@@ -196,7 +196,7 @@ fn sum_of_buckets(histogram: &Histogram) -> f64 {
     buckets.fold(histogram.zero_count, |sum, count| sum + count)
 }
 
-/// Whether a chunk is one of histograms.
+/// Whether a chunk holds histograms.
 pub(crate) fn is_histograms(chunk: &[u8]) -> bool {
     chunk.first().is_some_and(|kind| kind & CLASS_MASK == CLASS)
 }
@@ -260,7 +260,7 @@ pub(crate) fn encode_histograms(
     buckets.iter().for_each(|column| put_column(column));
 }
 
-/// Appends all histograms of a chunk. `None` if it is damaged.
+/// Appends all histograms of a chunk. Returns `None` if the chunk is corrupt.
 pub(crate) fn decode_histograms(
     chunk: &[u8],
     scratch: &mut Scratch,
@@ -274,7 +274,7 @@ pub(crate) fn decode_histograms(
     let count = usize::try_from(reader.varint()?).ok().filter(|n| (1..=HISTOGRAMS_MAX).contains(n))?;
     let layouts = reader.count().filter(|layouts| (1..=count).contains(layouts))?;
     let layouts = (0..layouts).map(|_| Layout::read(&mut reader)).collect::<Option<Vec<_>>>()?;
-    // Every layout is used, so that this bounds what is allocated for them.
+    // Every layout is used, so this check bounds the memory allocated for them.
     if layouts.iter().map(Layout::len).sum::<usize>() > NUMBERS_MAX + 2 * BUCKETS_MAX {
         return None;
     }

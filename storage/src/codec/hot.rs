@@ -1,10 +1,10 @@
-//! The growing run of one series in the head: appended to sample by sample, compressed at once.
+//! The head chunk: the open chunk of one series, which compresses each sample as it is appended.
 //!
-//! Two streams of byte operations share one slot: values grow up from its start, timestamps grow down from its
-//! end. A repetition counts up the last byte in place. This lives in memory only: the format may change with any
-//! version, and nothing reads it from a disk.
+//! Two streams of byte operations share one buffer: values grow up from its start, and timestamps grow down
+//! from its end. A repetition increments the last byte in place. The format exists only in memory and may
+//! change with any version.
 //!
-//! The value before the first has all bits zero, `m` 0 and exponent 0.
+//! The initial state, before the first value, has all bits zero, `m` 0 and exponent 0.
 //!
 //! | value operation | bytes | meaning |
 //! |---|---|---|
@@ -35,12 +35,12 @@ use saturn_model::{STALE_NAN_BITS, is_stale_nan};
 use super::bitio::bit_length;
 use super::decimal::{self, Scale, place, value_at};
 
-/// Most samples of a run.
+/// Maximum number of samples in a head chunk.
 pub(crate) const HOT_SAMPLES_MAX: u16 = 240;
-/// Most bytes of a run's slot. Only noise in all bits needs so many.
+/// Maximum size of a head chunk's buffer. Only values with random bits need this much.
 pub(crate) const HOT_BYTES_MAX: usize = 1024;
 
-/// The first size of a slot.
+/// The initial size of the buffer.
 const SLOT_MIN: usize = 32;
 
 const RUN: u8 = 0x80;
@@ -64,15 +64,15 @@ const VALUE_RUN: u8 = 0x01;
 const TIME_RUN: u8 = 0x02;
 /// Residuals follow each change of `m`.
 const WITH_RESIDUALS: u8 = 0x04;
-/// One more sample that no exponent fitted, in the high half.
+/// Increment of the miss counter in the high four bits, which counts samples that no exponent fitted.
 const MISS: u8 = 0x10;
 const MISSES_MAX: u8 = 0x40;
-/// After that many misses, only one of so many samples is tried.
+/// After `MISSES_MAX` misses, a decimal encoding is tried only for one in this many samples.
 const RETRY: u16 = 16;
 /// The largest exponent tried.
 const EXPONENT_MAX: u8 = 12;
 
-/// A run of ascending timestamps with values. 64 bytes and its slot.
+/// A compressed run of ascending timestamps with values. It takes 64 bytes plus its buffer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HotRun {
     slot: Box<[u8]>,
@@ -84,7 +84,7 @@ pub(crate) struct HotRun {
     number: i64,
     slope: i64,
     interval: u32,
-    /// The last timestamp less its grid point.
+    /// The last timestamp minus its grid point.
     jitter: i32,
     value_bytes: u16,
     time_bytes: u16,
@@ -102,7 +102,7 @@ struct Operation {
 
 impl Operation {
     fn put(&mut self, bytes: &[u8]) {
-        // One byte is the usual case, and not worth a call to copy it.
+        // One byte is the usual case, and is not worth a call to `memcpy`.
         if let [byte] = bytes {
             self.bytes[self.len] = *byte;
             self.len += 1;
@@ -113,7 +113,7 @@ impl Operation {
         self.len = end;
     }
 
-    /// A zigzagged number, with the prefixes both streams share.
+    /// Appends a zigzag-encoded number, with the prefixes that both streams share.
     fn put_number(&mut self, number: u64) {
         let [a, b, c, ..] = number.to_le_bytes();
         match bit_length(number) {
@@ -141,7 +141,7 @@ impl Operation {
     }
 }
 
-/// What a value would change, before there is room for it.
+/// The value encoder's state after a sample. It is computed before the buffer has space for the sample.
 #[derive(Clone, Copy, Debug)]
 struct NextNumber {
     number: i64,
@@ -156,12 +156,12 @@ impl HotRun {
         usize::from(self.count)
     }
 
-    /// Bytes of the slot, used or not, in memory.
+    /// Allocated size of the buffer in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.slot.len()
     }
 
-    /// Bytes of the slot that are used.
+    /// Used bytes of the buffer.
     pub(crate) fn bytes_used(&self) -> usize {
         usize::from(self.value_bytes) + usize::from(self.time_bytes)
     }
@@ -185,7 +185,8 @@ impl HotRun {
         self.grid.wrapping_add(i64::from(self.jitter))
     }
 
-    /// Appends a sample. `false`, and nothing happens, if it is not newer than the last, or the run is full.
+    /// Appends a sample. Returns `false` and changes nothing if the sample is not newer than the last one, or
+    /// the chunk is full.
     pub(crate) fn append(&mut self, timestamp: i64, value: f64) -> bool {
         if self.count >= HOT_SAMPLES_MAX {
             return false;
@@ -214,7 +215,8 @@ impl HotRun {
         true
     }
 
-    /// Counts up both last operations, if that is all a sample needs.
+    /// Increments the last operation of both streams, if that is enough to encode the sample. Returns whether
+    /// it was.
     #[inline]
     fn repeats(&mut self, timestamp: i64, value: f64) -> bool {
         let interval = i64::from(self.interval);
@@ -237,8 +239,9 @@ impl HotRun {
         true
     }
 
-    /// The operation for `timestamp`, empty if the last one counts up; and the next grid point, interval and
-    /// jitter. `None` if it is not newer, or the distance needs a new run.
+    /// Encodes the operation for `timestamp`, which stays empty if the last operation only needs an
+    /// increment. Returns the next grid point, interval and jitter, or `None` if the timestamp is not newer
+    /// or is too far ahead for this chunk.
     fn plan_time(&self, timestamp: i64, operation: &mut Operation) -> Option<(i64, u32, i32)> {
         if self.count == 0 {
             operation.put(&timestamp.to_le_bytes());
@@ -282,7 +285,8 @@ impl HotRun {
         Some((timestamp, delta, 0))
     }
 
-    /// The operation for `value`, empty if the last one counts up, and what changes.
+    /// Encodes the operation for `value`, which stays empty if the last operation only needs an increment.
+    /// Returns the next state.
     fn plan_value(&self, value: f64, operation: &mut Operation) -> NextNumber {
         let Self { number, slope, exponent, flags, .. } = *self;
         let mut next = NextNumber { number, slope, exponent, flags };
@@ -325,7 +329,8 @@ impl HotRun {
         next
     }
 
-    /// The `m`, the residual and the exponent for a value that is decimal or nearly so, if that is short.
+    /// Returns `m`, the residual and the exponent of a decimal or near-decimal value, if their encoding is
+    /// short.
     fn find_number(&self, value: f64) -> Option<(i64, i8, u8)> {
         if let Some(number) = decimal::decimal(value, self.exponent) {
             return Some((number, 0, self.exponent));
@@ -348,7 +353,7 @@ impl HotRun {
         })
     }
 
-    /// Makes the slot so large that `more` bytes fit. `false` if it would be too large.
+    /// Grows the buffer so that `more` bytes fit. Returns `false` if it would exceed the maximum size.
     fn make_room(&mut self, more: usize) -> bool {
         let needed = self.bytes_used() + more;
         let len = self.slot.len();
@@ -368,7 +373,7 @@ impl HotRun {
         true
     }
 
-    /// Appends a value operation, or counts up the last one.
+    /// Appends a value operation, or increments the last one if `operation` is empty.
     fn push_value(&mut self, operation: &[u8]) {
         let at = usize::from(self.value_bytes);
         if operation.is_empty() {
@@ -382,7 +387,7 @@ impl HotRun {
         self.value_bytes += u16::try_from(operation.len()).expect("an operation has at most 16 bytes");
     }
 
-    /// Appends a timestamp operation, or counts up the last one.
+    /// Appends a timestamp operation, or increments the last one if `operation` is empty.
     fn push_time(&mut self, operation: &[u8]) {
         let end = self.slot.len() - usize::from(self.time_bytes);
         if operation.is_empty() {
@@ -478,7 +483,7 @@ impl HotRun {
                 }
                 _ => {
                     let change = unzigzag(number_after(operation, &mut next));
-                    // Only the first two samples are told apart; saturating is as good.
+                    // Only the first two samples are treated specially, so the index may saturate.
                     state.step(change, u16::try_from(values.len() - start).unwrap_or(u16::MAX));
                     last = Scale::Divide(state.exponent).value(state.number);
                     if state.flags & WITH_RESIDUALS > 0 {
@@ -518,7 +523,7 @@ fn power(exponent: u8) -> i64 {
     10_i64.wrapping_pow(u32::from(exponent))
 }
 
-/// `m` and the residual in one byte, if the value is so near.
+/// Returns `m` and the residual, if the residual fits into one byte.
 fn residual_of(value: f64, exponent: u8, near: impl Fn(&i64) -> bool) -> Option<(i64, i8)> {
     let scale = Scale::Divide(exponent);
     let number = scale.near(value).filter(near)?;
@@ -526,7 +531,7 @@ fn residual_of(value: f64, exponent: u8, near: impl Fn(&i64) -> bool) -> Option<
     Some((number, i8::try_from(residual).ok()?))
 }
 
-/// The number whose operation begins with `operation`.
+/// Decodes the number whose first byte is `operation`.
 fn number_after(operation: u8, next: &mut impl FnMut() -> u8) -> u64 {
     let mut wide =
         |count: usize| u64::from_le_bytes(std::array::from_fn(|i| if i < count { next() } else { 0 }));

@@ -1,8 +1,8 @@
-//! A column of whole numbers as bytes: what all other columns of the codec become.
+//! Integer column encoding, to which all other columns of the codec are reduced.
 //!
-//! Numbers `x[0..n]` become `y[i] = (x[i] - x[0]) / gcd` with the greatest common divisor of all
-//! differences. The residuals of order 0 are `y[i] - centre`, of order 1 `y[i] - y[i-1] - centre`, of
-//! order 2 the differences of order 1 less the one before and less `centre`; they are zigzagged. All
+//! Numbers `x[0..n]` become `y[i] = (x[i] - x[0]) / gcd`, with the greatest common divisor of all
+//! differences. The residuals of order 0 are `y[i] - centre`, those of order 1 are `y[i] - y[i-1] - centre`,
+//! and those of order 2 are the second differences minus `centre`. Residuals are zigzag-encoded. All
 //! arithmetic wraps at 2^64, so every `i64` works.
 //!
 //! | field | bytes | content |
@@ -12,7 +12,7 @@
 //! | gcd | varint | above 1; otherwise the gcd is 1 |
 //! | centre | zigzag varint | otherwise 0 |
 //! | slope | zigzag varint | order 2 only: `y[1]` |
-//! | last | zigzag varint | `y[n-1]` less what it were if all residuals were zero |
+//! | last | zigzag varint | `y[n-1]` minus its value if all residuals were zero |
 //! | table | see `huffman.rs` | coder 3 only |
 //! | restart points | see below | coders 1 and 3 with more than 1,024 residuals only |
 //! | residuals | rest | see below |
@@ -29,7 +29,7 @@
 //! | field | bytes | content |
 //! |---|---|---|
 //! | length | varint | bytes of the section |
-//! | state | zigzag varint | not for the first, orders 1 and 2: the `y` before the section less that before the last section (0 before the first) |
+//! | state | zigzag varint | not for the first, orders 1 and 2: the `y` before the section minus that before the previous section (0 before the first) |
 //! | slope | zigzag varint | not for the first, order 2: the same for the difference of the two `y` before it |
 //!
 //! The column stores neither its count nor its end in bytes; the format around it stores the count.
@@ -50,9 +50,9 @@ use huffman::Code;
 use line::{Line, Order};
 use plan::{Buffers, Coder, Plan, fill_residuals, scale_down};
 
-/// Residuals of one section.
+/// The number of residuals in one section.
 const SECTION: usize = 512;
-/// Up to so many residuals are one section.
+/// A column with at most this many residuals is a single section.
 const UNDIVIDED_MAX: usize = 1024;
 
 const GCD: u8 = 0x10;
@@ -62,7 +62,7 @@ const UNKNOWN: u8 = 0x80;
 
 const CODERS: [Coder; 4] = [Coder::Zero, Coder::Packed, Coder::Sparse, Coder::Huffman];
 
-/// Whether the column stores its last number in front, to be read without the residuals.
+/// Whether the column stores its last number in the header, so that it can be read without the residuals.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum LastNumber {
     Stored,
@@ -116,7 +116,7 @@ pub(super) fn encode(
     }
 }
 
-/// Restart points, then all sections.
+/// Appends the restart points, then all sections.
 fn encode_sections(
     plan: &Plan,
     residuals: &[u64],
@@ -163,7 +163,7 @@ fn straight_line(order: Order, slope: i64, centre: i64, count: usize) -> i64 {
     }
 }
 
-/// Where a decoder is: the last `y` and the last difference.
+/// Decoder state: the last `y` and the last difference.
 #[derive(Clone, Copy, Debug)]
 struct State {
     y: i64,
@@ -171,7 +171,7 @@ struct State {
 }
 
 impl State {
-    /// After the numbers without a residual.
+    /// The state after the leading numbers that have no residual.
     fn start(order: Order, slope: i64) -> Self {
         if order == Order::DeltasOfDeltas { Self { y: slope, slope } } else { Self { y: 0, slope: 0 } }
     }
@@ -190,7 +190,7 @@ impl State {
     }
 }
 
-/// What stands in front of a column's residuals.
+/// The header that precedes a column's residuals.
 #[derive(Clone, Debug)]
 pub(super) struct Header {
     order: Order,
@@ -235,28 +235,28 @@ impl Header {
         self.first.wrapping_add(y.wrapping_mul(self.gcd.cast_signed()))
     }
 
-    /// The line that numbers without residuals follow, from `state` on.
+    /// Returns a reconstructor that continues from `state`.
     fn line(&self, state: State) -> Line {
         let Self { order, first, gcd, centre, .. } = *self;
         Line { order, first, gcd, centre, y: state.y, slope: state.slope }
     }
 }
 
-/// What a column's numbers are decoded to.
+/// The output type of decoding a column: integers or floats.
 pub(super) trait Target: Copy {
     type Item: Copy + Default;
 
-    /// What becomes of one number.
+    /// Converts one number to an output item.
     fn item(self, number: i64) -> Self::Item;
 
-    /// What becomes of residuals, one per item of `out`.
+    /// Converts residuals to output items, one per item of `out`.
     fn restore(self, line: &mut Line, residuals: &[u64], out: &mut [Self::Item]);
 
-    /// Whether this is the same bit for bit.
+    /// Whether two items are equal bit for bit.
     fn is_same(a: Self::Item, b: Self::Item) -> bool;
 }
 
-/// Numbers as they are.
+/// Decodes to plain integers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Numbers;
 
@@ -278,7 +278,7 @@ impl Target for Numbers {
     }
 }
 
-/// Values that are made of numbers.
+/// Decodes to floats by converting each integer.
 impl Target for Finish {
     type Item = f64;
 
@@ -306,9 +306,9 @@ impl Target for Finish {
     }
 }
 
-/// Appends to `out` the decoded numbers at `range` of a column of `count`. `None` if the column is damaged (also
-/// if its last number is missing), or if the range is not in it. The reader ends behind the column only if the
-/// range ends with it.
+/// Appends the numbers at `range` of a column of `count` numbers to `out`. Returns `None` if the column is
+/// corrupt (including a missing last number), or if the range is out of bounds. The reader is positioned
+/// after the column only if the range reaches its end.
 pub(super) fn decode<T: Target>(
     reader: &mut Reader<'_>,
     count: usize,
@@ -357,9 +357,10 @@ pub(super) fn decode<T: Target>(
     Some(())
 }
 
-/// For a column whose numbers after the first are all equal except for a few: returns the common number, and adds
-/// the indexes and values of the exceptions to `others`. `None` if the column is of another kind, and the reader
-/// stays where it is; `Some(None)` if it is damaged. For columns without their last number.
+/// Decodes a column whose numbers after the first are all equal, with a few exceptions. Returns the common
+/// number, and passes the index and value of each exception to `others`. Returns `None` without moving the
+/// reader if the column is of another kind, and `Some(None)` if it is corrupt. Only for columns that do not
+/// store their last number.
 pub(super) fn decode_exceptions(
     reader: &mut Reader<'_>,
     count: usize,
@@ -391,7 +392,8 @@ impl<T: Target> Column<'_, T> {
         self.target.restore(&mut self.line, residuals, &mut self.out[start..]);
     }
 
-    /// All residuals are zero. Returns the index of the first number that it appended, like the others.
+    /// Decodes a column whose residuals are all zero. Like the other coders, returns the index of the first
+    /// appended number.
     fn straight(&mut self) -> usize {
         let zeros = [0; BLOCK];
         for start in (0..self.residuals).step_by(BLOCK) {
@@ -407,7 +409,8 @@ impl<T: Target> Column<'_, T> {
         Some(0)
     }
 
-    /// The sections that hold the residuals `wanted`, packed if there is no decoder.
+    /// Decodes the sections that hold the residuals in `wanted`. Without a Huffman decoder, they are
+    /// bit-packed.
     fn sections(
         &mut self,
         header: &Header,

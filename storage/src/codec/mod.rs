@@ -1,26 +1,26 @@
-//! The chunk codec: columns of timestamps and of values as bytes, without loss of a single bit.
+//! The chunk codec: lossless compression of timestamp and value columns.
 //!
-//! * [`encode_values`], [`decode_values`] (`values.rs`): a chunk of values. `decimal.rs` makes whole numbers
-//!   of them, `ints.rs` makes bytes of those as `plan.rs` chooses, with `bitpack.rs`, `sparse.rs` or `huffman.rs`; `xor.rs` is for
-//!   what is left.
-//! * [`encode_timestamps`], [`decode_timestamps`] (`timestamps.rs`): a vector of timestamps. It is a unit of
-//!   its own, because the series of one scrape share it: a page holds each vector once.
-//! * [`encode_histograms`], [`decode_histograms`] (`histograms.rs`): a chunk of native histograms, of columns of
-//!   values.
-//! * [`Thinned`], [`decode_thinned`] (`thinned.rs`): a chunk of a series of which samples were left out, of columns of
-//!   values.
-//! * [`HotRun`] (`hot.rs`): the growing run of one series in the head, another format for another need.
-//! * `bitio.rs`: bits; `simd.rs`: the inner loops of decoding for processors with AVX2.
+//! - [`encode_values`], [`decode_values`] (`values.rs`): a chunk of values. `decimal.rs` converts them to
+//!   integers, and `ints.rs` encodes those with the coder that `plan.rs` chooses (`bitpack.rs`, `sparse.rs`
+//!   or `huffman.rs`). `xor.rs` encodes all other values.
+//! - [`encode_timestamps`], [`decode_timestamps`] (`timestamps.rs`): a vector of timestamps. It is a separate
+//!   unit, because the series of one scrape share it, and a page holds each vector once.
+//! - [`encode_histograms`], [`decode_histograms`] (`histograms.rs`): a chunk of native histograms, built from
+//!   value columns.
+//! - [`DownsampledColumns`], [`decode_downsampled`] (`downsampled.rs`): a chunk of downsampled data, built
+//!   from value columns.
+//! - [`HeadChunk`] (`head_chunk.rs`): the open chunk of one series in the head, in an appendable format.
+//! - `bitio.rs`: bit streams; `simd.rs`: the inner decoding loops for processors with AVX2.
 //!
-//! Invariants: every `f64` and every ascending `i64` comes back bit for bit; equal columns and effort give
-//! equal bytes on every machine (whole-number costs, fixed order of choices, IEEE 754 operations only); a
-//! decoder given damaged bytes returns `None` or as many samples as the bytes say, at most
-//! [`CHUNK_SAMPLES_MAX`], never panics and never reads beyond its bytes. `None` may leave a part in the
-//! columns.
+//! Invariants: every `f64` and every ascending `i64` round-trips bit for bit. Equal columns and effort give
+//! equal bytes on every machine (integer costs, fixed order of choices, IEEE 754 operations only). Given
+//! corrupt bytes, a decoder returns `None` or as many samples as the bytes state, at most
+//! [`CHUNK_SAMPLES_MAX`]; it never panics and never reads out of bounds. After `None`, the output columns may
+//! hold partial data.
 //!
-//! There is no checksum in here (the blocks of RocksDB have one), no compression across series, and no
-//! knowledge of pages, keys or windows. The bytes are described in each module and in
-//! `docs/codec-format.md`; `storage/testdata/codec/` has files that every later version must open.
+//! The codec has no checksums (RocksDB blocks have them), does not compress across series, and knows nothing
+//! of pages, keys or windows. The formats are described in each module and in `docs/codec-format.md`;
+//! `storage/testdata/codec/` has files that every later version must be able to read.
 
 mod bitio;
 mod decimal;
@@ -43,27 +43,26 @@ pub(crate) use timestamps::{decode_timestamps, encode_timestamps, summarize_time
 use values::decode_values;
 pub(crate) use values::{class_name, decode_value_range, encode_values};
 
-/// Most samples of one chunk or timestamp vector. It bounds what a damaged count can allocate.
+/// Maximum number of samples in one chunk or timestamp vector. It bounds what a corrupt count can allocate.
 pub(crate) const CHUNK_SAMPLES_MAX: usize = 65_536;
 
-/// The version in the two high bits of the first byte of each chunk and timestamp vector. Decoders refuse
-/// others.
+/// The version in the two high bits of the first byte of each chunk and timestamp vector. Decoders reject
+/// other versions.
 pub(crate) const FORMAT_VERSION: u8 = 1;
 
-/// Where the version is in the first byte.
+/// Bit offset of the version in the first byte.
 const VERSION_SHIFT: u32 = 6;
 
-/// How much decoding time a smaller chunk may cost.
+/// The trade-off between chunk size and decoding time.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Effort {
-    /// Bit-packed and sparse only: for kept samples, which are few and read often.
+    /// Only bit packing and sparse coding. Used for downsampled data, which is small and read often.
     Recent,
-    /// Huffman codes too where they save a tenth: for day segments.
+    /// Also Huffman coding where it saves a tenth. Used for day segments.
     Dense,
 }
 
-/// Vectors that encoders and decoders use again from chunk to chunk. Its content means nothing between
-/// calls.
+/// Buffers that encoders and decoders reuse from chunk to chunk. Their content is meaningless between calls.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scratch {
     buffers: ints::plan::Buffers,

@@ -1,11 +1,12 @@
-//! The inner loops of decoding with AVX2, for processors that have it.
+//! AVX2 versions of the inner decoding loops.
 //!
-//! Each function does a part from the front, says how much, and leaves the rest to the scalar loop that does
-//! the same: all of it on other processors. The results are equal bit for bit (tests below). The shipped
-//! binary is built for x86-64-v2, so AVX2 is looked for when it runs; the standard library caches the answer.
+//! Each function processes a prefix of its input, returns the length of that prefix, and leaves the rest to
+//! the equivalent scalar loop. On other processors the prefix is empty. The results are equal bit for bit
+//! (see the tests below). The released binary targets x86-64-v2, so AVX2 is detected at run time; the
+//! standard library caches the result.
 //!
-//! `unsafe` is in here only: calling functions that need AVX2 after asking for it, and loads and stores that
-//! the slices' lengths were checked for. It makes decoding about twice as fast as the scalar loops.
+//! All `unsafe` code is in this module: calls to AVX2 functions after feature detection, and loads and stores
+//! after length checks. It makes decoding about twice as fast as the scalar loops.
 #![cfg_attr(
     target_arch = "x86_64",
     expect(
@@ -16,7 +17,7 @@
 
 use super::ints::line::Line;
 
-/// What becomes of whole numbers.
+/// The conversion from decoded integers to float values.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Finish {
     /// `m`
@@ -25,11 +26,11 @@ pub(super) enum Finish {
     Divide(f64),
     /// `m * fraction`
     Multiply(f64),
-    /// The value at place `m`.
+    /// The value with rank `m` in the order of all doubles.
     Place,
 }
 
-/// The widest numbers that [`unpack`] does anything for.
+/// The largest width that [`unpack`] handles.
 #[cfg(target_arch = "x86_64")]
 pub(super) const WIDTH_MAX: usize = 29;
 
@@ -64,8 +65,8 @@ mod x86 {
     use super::super::ints::line::Order;
     use super::{Finish, Line, WIDTH_MAX};
 
-    /// Spreads `width` (1 to [`WIDTH_MAX`]) bits each to `numbers`, as far as whole words can be loaded from
-    /// `window`. Returns how many it did.
+    /// Unpacks `width` (1 to [`WIDTH_MAX`]) bits into each of `numbers`, as far as whole words can be loaded
+    /// from `window`. Returns how many numbers were unpacked.
     pub(in super::super) fn unpack(window: &[u8], width: usize, numbers: &mut [u64]) -> usize {
         if !(1..=WIDTH_MAX).contains(&width) || !is_x86_feature_detected!("avx2") {
             return 0;
@@ -80,7 +81,8 @@ mod x86 {
         }
     }
 
-    /// The numbers of residuals. Returns how many it did, a multiple of four; `line` stands behind them.
+    /// Reconstructs integers from residuals. Returns how many were done, a multiple of four, and advances
+    /// `reconstructor` past them.
     pub(in super::super) fn numbers(line: &mut Line, residuals: &[u64], out: &mut [i64]) -> usize {
         assert_eq!(residuals.len(), out.len());
         if !is_x86_feature_detected!("avx2") {
@@ -90,7 +92,7 @@ mod x86 {
         unsafe { restore(line, residuals, out.as_mut_ptr().cast(), |number| number) }
     }
 
-    /// The values of residuals, like [`numbers`].
+    /// Reconstructs float values from residuals, like [`numbers`].
     pub(in super::super) fn values(
         line: &mut Line,
         finish: Finish,
@@ -109,7 +111,7 @@ mod x86 {
     /// `out` can be written for as many words as there are residuals.
     #[target_feature(enable = "avx2")]
     unsafe fn values_avx2(line: &mut Line, finish: Finish, residuals: &[u64], out: *mut __m256i) -> usize {
-        // SAFETY: the caller's promise is the same.
+        // SAFETY: the caller guarantees the same condition.
         unsafe {
             match finish {
                 Finish::Whole => restore(line, residuals, out, |m| bits(real(m))),
@@ -129,13 +131,13 @@ mod x86 {
         }
     }
 
-    /// Eight bytes at `at`, which must lie in `window` wholly.
+    /// Loads the eight bytes at `at`, which must lie entirely within `window`.
     ///
     /// # Safety
     /// `at + 8` is at most the length of `window`.
     #[inline]
     unsafe fn word(window: &[u8], at: usize) -> i64 {
-        // SAFETY: the caller's promise; the load needs no alignment.
+        // SAFETY: the caller guarantees the bounds; the load needs no alignment.
         unsafe { window.as_ptr().add(at).cast::<i64>().read_unaligned() }
     }
 
@@ -209,11 +211,11 @@ mod x86 {
         out: *mut __m256i,
         finish: impl Fn(__m256i) -> __m256i,
     ) -> usize {
-        // One loop for each case, because otherwise each of its rounds would do the work of all.
+        // Each case has its own loop, because otherwise every iteration would do the work of all cases.
         const VALUES: u8 = Order::Values as u8;
         const DELTAS: u8 = Order::Deltas as u8;
         const DELTAS_OF_DELTAS: u8 = Order::DeltasOfDeltas as u8;
-        // SAFETY: the caller's promise is the same.
+        // SAFETY: the caller guarantees the same condition.
         unsafe {
             match (line.order, line.gcd) {
                 (Order::Values, 1) => restore_as::<VALUES, false>(line, residuals, out, finish),
@@ -265,7 +267,7 @@ mod x86 {
             };
             let scaled = if SCALED { product(scaled, gcd) } else { scaled };
             let number = finish(_mm256_add_epi64(scaled, first));
-            // SAFETY: there is a word in `out` for each residual, by the caller's promise.
+            // SAFETY: the caller guarantees a word in `out` for each residual.
             unsafe { _mm256_storeu_si256(out.wrapping_add(at), number) };
         }
         if done > 0 {
@@ -275,17 +277,18 @@ mod x86 {
         done
     }
 
-    /// Running sums on top of `before`, whose lanes are all the last sum and become the new one.
+    /// Computes prefix sums on top of `before`. All lanes of `before` hold the previous total, and receive
+    /// the new one.
     #[target_feature(enable = "avx2")]
     #[inline]
     fn sums(x: __m256i, before: &mut __m256i) -> __m256i {
         let zero = _mm256_setzero_si256();
-        // (a, a+b, c, c+d), then the second's last on top of both of the third and fourth.
+        // Compute (a, a+b, c, c+d), then add a+b to the third and fourth lanes.
         let pairs = _mm256_add_epi64(x, _mm256_slli_si256::<8>(x));
         let low = _mm256_blend_epi32::<0b1111_0000>(zero, _mm256_permute4x64_epi64::<0b01_01_01_01>(pairs));
         let own = _mm256_add_epi64(pairs, low);
         let all = _mm256_add_epi64(own, *before);
-        // Only this addition waits for the group before.
+        // Only this addition depends on the previous group.
         *before = _mm256_add_epi64(*before, _mm256_permute4x64_epi64::<0b11_11_11_11>(own));
         all
     }

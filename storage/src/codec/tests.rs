@@ -1,4 +1,4 @@
-//! Properties of the whole codec, the special vectors, and the golden files.
+//! Tests of the whole codec: properties, special vectors and golden files.
 
 use super::*;
 use proptest::prelude::*;
@@ -224,7 +224,7 @@ proptest! {
     }
 }
 
-/// The 13 special vectors of the design (storage.md, B).
+/// Thirteen vectors of edge-case values.
 fn special_vectors() -> Vec<Vec<f64>> {
     let stale = f64::from_bits(STALE_NAN_BITS);
     let counted = |f: fn(f64) -> f64| (0..200).map(|i| f(f64::from(i))).collect::<Vec<f64>>();
@@ -269,7 +269,8 @@ fn stale_markers_are_cheap() {
     assert!(more <= 5, "{more} bytes for two stale markers");
 }
 
-/// Chunks and vectors that stand for all classes, by name. Integer arithmetic only: the same everywhere.
+/// Named inputs that cover all chunk classes. They use only integer arithmetic, so they are the same on every
+/// machine.
 fn golden_inputs() -> Vec<(String, Vec<f64>)> {
     let mut random = 1_u64;
     let mut next = move || {
@@ -361,7 +362,7 @@ const GOLDEN: &str = include_str!("../../testdata/codec/v1.txt");
 
 #[test]
 fn golden_files_open() {
-    // Chunks of version 1 are on disks: every later version must read these lines as they are.
+    // Chunks of version 1 exist on disks, so every later version must read these lines unchanged.
     let mut scratch = Scratch::default();
     for line in GOLDEN.lines().filter(|line| !line.starts_with('#')) {
         let fields: Vec<&str> = line.split(' ').collect();
@@ -382,8 +383,8 @@ fn golden_files_open() {
 
 #[test]
 fn bytes_are_canonical() {
-    // Replicas compare segments by their bytes: equal samples must give these bytes on every machine. To
-    // change them is to change the format's version; SATURN_BLESS=1 writes the file of a new one.
+    // Replicas compare segments by their bytes, so equal samples must give these bytes on every machine.
+    // Changing them requires a new format version; SATURN_BLESS=1 writes its golden file.
     let lines = golden_lines();
     if std::env::var_os("SATURN_BLESS").is_some() {
         let head =

@@ -1,16 +1,19 @@
-//! A chunk of a series of which samples were left out.
+//! Chunk encoding for downsampled data: the retained samples of a series, with counts and aggregates of the
+//! omitted ones.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
-//! | kind | 1 | bits 0-2: class 7; bit 3: there are sums and changes; bit 4: smallest and largest; bit 5: losses; bits 6-7: version 1 |
+//! | kind | 1 | bits 0-2: class 7; bit 3: has sums and changes; bit 4: has minimums and maximums; bit 5: has reset corrections; bits 6-7: version 1 |
 //! | columns | per column | its length in bytes (varint), and a chunk of values (`values.rs`); no bytes for an empty one |
-//! | left out | per value | varint: how many samples were left out before it |
+//! | omitted | per value | varint: the number of omitted samples before it |
 //!
-//! Columns, in this order: the values, or native histograms (`histograms.rs`), of which there are no figures; then, for each value before which samples were left out, what is known of those: their sum
-//! and how often the value changed; the smallest and the largest; what falls took.
+//! The first column holds the values, or native histograms (`histograms.rs`), which have no aggregates. The
+//! other columns have one entry for each value that follows a gap, and describe the samples in that gap:
+//! their sum and number of value changes; their minimum and maximum; the amount lost through counter resets.
 //!
-//! A figure is left out if it follows from the samples around it. Without the smallest and the largest, values never fall between
-//! two samples that are here. Without sums, they are the same between two equal ones.
+//! An aggregate is not stored if it follows from the samples around the gap. Without minimums and maximums,
+//! values never decrease between two stored samples. Without sums, values are constant between two equal
+//! stored samples.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,7 +31,7 @@ const VARIES: u8 = 0x08;
 const FALLS: u8 = 0x10;
 const LOSES: u8 = 0x20;
 
-/// Columns of figures, in the order of their flags.
+/// The aggregate columns, in the order of their flags.
 const COLUMNS: [(u8, Figure); 5] = [
     (VARIES, Figure::Sum),
     (VARIES, Figure::Changes),
@@ -37,7 +40,7 @@ const COLUMNS: [(u8, Figure); 5] = [
     (LOSES, Figure::Lost),
 ];
 
-/// A part of a chunk, with the times of all of it.
+/// A range of samples in a downsampled chunk, with the timestamps of the whole chunk.
 #[derive(Clone, Debug)]
 pub(crate) struct ThinnedPart {
     pub(crate) timestamps: Arc<[i64]>,
@@ -46,13 +49,13 @@ pub(crate) struct ThinnedPart {
 }
 
 impl ThinnedPart {
-    /// The part of the chunk from one time to another, which is excluded.
+    /// Returns the part of the chunk from `start` (inclusive) to `end` (exclusive).
     pub(crate) fn between(&self, start: i64, end: i64) -> Self {
         let place = |limit: i64| self.timestamps.partition_point(|time| *time < limit);
         Self { range: place(start)..place(end), ..self.clone() }
     }
 
-    /// Whether it is of native histograms.
+    /// Whether the chunk holds native histograms.
     pub(crate) fn has_histograms(&self) -> bool {
         let mut reader = Reader::new(self.bytes.get(1..).unwrap_or_default());
         reader.varint();
@@ -60,13 +63,13 @@ impl ThinnedPart {
     }
 }
 
-/// What is left of a series, in columns. They are parallel; those of figures are empty if their flag is not set.
+/// The downsampled data of a series in parallel columns. An aggregate column is empty if its flag is not set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Thinned {
     pub(crate) values: Vec<f64>,
-    /// Instead of the values.
+    /// Native histograms, used instead of `values`.
     pub(crate) histograms: Vec<Arc<Histogram>>,
-    /// How many samples were left out before each.
+    /// The number of omitted samples before each retained sample.
     pub(crate) left_out: Vec<u32>,
     figures: [Vec<f64>; COLUMNS.len()],
     histograms_fall: bool,
@@ -81,13 +84,14 @@ impl Thinned {
         self.histograms_fall = false;
     }
 
-    /// The column of a figure that has one, of as many numbers as there are values.
+    /// The column of an aggregate, parallel to the values. Panics for an aggregate that is never stored.
     pub(crate) fn column(&mut self, figure: Figure) -> &mut Vec<f64> {
         let at = COLUMNS.iter().position(|(_, of)| *of == figure).expect("the figure has a column");
         &mut self.figures[at]
     }
 
-    /// Replaces the content by parts of chunks: those of floats, or those of histograms. `None` if one is damaged.
+    /// Replaces the content with the concatenation of chunk parts, either all floats or all histograms.
+    /// Returns `None` if a part is corrupt.
     pub(crate) fn join(
         &mut self,
         parts: &[ThinnedPart],
@@ -122,12 +126,13 @@ impl Thinned {
         Some(())
     }
 
-    /// Whether histograms fall too often to keep each fall.
+    /// Records whether the histograms decrease too often for every decrease to be retained.
     pub(crate) fn set_falls(&mut self, falls: bool) {
         self.histograms_fall = falls;
     }
 
-    /// How many of the samples from `from` on make the next chunk, at most `len`. Nothing is left out before the first sample of a chunk.
+    /// Returns how many of the samples from `from` on form the next chunk, at most `len`. A chunk never
+    /// starts after a gap.
     pub(crate) fn next_chunk(&self, from: usize, len: usize) -> usize {
         let len = match self.histograms.get(from..) {
             Some(histograms @ [_, ..]) => next_chunk(histograms).0.min(len),
@@ -171,8 +176,8 @@ impl Thinned {
     }
 }
 
-/// Appends a chunk, whose times these are, to what was read of the series before it, with the figure that is wanted. `None` if it is
-/// damaged.
+/// Decodes a chunk with the given timestamps and appends it to `columns`, with the `wanted` aggregate.
+/// Returns `None` if the chunk is corrupt.
 pub(crate) fn decode_thinned(
     chunk: &[u8],
     timestamps: &[i64],
@@ -228,7 +233,8 @@ pub(crate) fn decode_thinned(
     read_left_out(reader, (from, len), &mut columns.left_out, wanted.map(|_| figure))
 }
 
-/// Reads how many samples were left out before those from `from` to `len`, and adds a figure of them if there is one.
+/// Reads the omitted counts of the samples from `from` to `len`, and adds their aggregates if one was
+/// requested.
 fn read_left_out(
     mut reader: Reader<'_>,
     (from, len): (usize, usize),
@@ -249,7 +255,7 @@ fn read_left_out(
     reader.is_empty().then_some(())
 }
 
-/// A figure of samples between two others, if it follows from those.
+/// Derives the aggregate of a gap from the samples around it, or returns the unknown marker.
 fn implied(figure: Figure, kind: u8, (before, after): (f64, f64), count: u32) -> f64 {
     let never_falls = kind & FALLS == 0;
     match figure {
@@ -271,7 +277,7 @@ mod tests {
         let mut thinned = Thinned::default();
         thinned.values.extend(samples.iter().map(|(value, _)| value));
         thinned.left_out.extend(samples.iter().map(|(_, count)| count));
-        // Nothing is left out before the first.
+        // No samples are omitted before the first one.
         thinned.left_out[0] = 0;
         for (at, (_, figure)) in (0_u32..).zip(COLUMNS).filter(|(_, (flag, _))| flags & flag > 0) {
             let figures =

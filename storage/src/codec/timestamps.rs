@@ -1,17 +1,17 @@
-//! A vector of ascending timestamps in milliseconds.
+//! Encoding of timestamp vectors: ascending timestamps in milliseconds.
 //!
-//! Scrapes follow a grid of one interval, skip some of its points, and are a little off: timestamp `i` is
-//! `first + point[i] * interval + jitter[i]`. `point[i] - point[i-1]` is 1 unless it is in the skips. Jitter
-//! against a grid costs about 1.5 bits less than differences of differences, which contain it three times.
-//! All arithmetic wraps at 2^64, so every ascending vector works.
+//! Scrapes follow a grid with a fixed interval, skip some of its points, and deviate slightly from it:
+//! timestamp `i` is `first + point[i] * interval + jitter[i]`. `point[i] - point[i-1]` is 1 unless it is in
+//! the skips. Jitter against a grid costs about 1.5 bits less than delta-of-delta encoding, which contains
+//! each jitter three times. All arithmetic wraps at 2^64, so every ascending vector works.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
 //! | kind | 1 | bit 0: skips follow; bit 1: jitter follows; bits 2-5: 0; bits 6-7: version 1 |
 //! | count | varint | number of timestamps, 1 to 65,536 |
-//! | first | zigzag varint | the first timestamp less the origin, which the caller knows (the window's start, or 0) |
+//! | first | zigzag varint | the first timestamp minus the origin, which the caller knows (the window's start, or 0) |
 //! | interval | varint | in milliseconds |
-//! | last | zigzag varint | only with skips or jitter: the last timestamp less `first + (count - 1) * interval` |
+//! | last | zigzag varint | only with skips or jitter: the last timestamp minus `first + (count - 1) * interval` |
 //! | skip bytes | varint | only with skips: length of the next field |
 //! | skips | column of `ints.rs` | only with skips: `point[i] - point[i-1] - 1`, for `i` from 1 |
 //! | jitter | column of `ints.rs` | only with jitter: `jitter[i]` for all `i` |
@@ -27,13 +27,13 @@ use crate::wire::Reader;
 
 const SKIPS: u8 = 0x01;
 const JITTER: u8 = 0x02;
-/// The interval is the median of at most so many differences.
+/// The interval is the median of at most this many differences.
 const SAMPLE: usize = 31;
 
-/// Up to so many timestamps with another offset than the rest are inserted one by one.
+/// Up to this many timestamps whose jitter differs from the usual one are patched individually.
 const EXCEPTIONS_MAX: usize = 32;
 
-/// What stands in front of a vector.
+/// The header of a timestamp vector.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct TimestampSummary {
     /// Number of timestamps.
@@ -44,8 +44,8 @@ pub(crate) struct TimestampSummary {
     pub(crate) last: i64,
 }
 
-/// Appends the vector to `out`. `origin` must be given to the decoder again; any number is right, one near
-/// the first timestamp saves bytes.
+/// Appends the vector to `out`. The decoder needs the same `origin`. Any value works, but one near the first
+/// timestamp saves bytes.
 ///
 /// # Panics
 /// If there are no timestamps, more than [`CHUNK_SAMPLES_MAX`], or they are not strictly ascending.
@@ -95,7 +95,8 @@ pub(crate) fn encode_timestamps(
     }
 }
 
-/// Every `interval` after `before`. Four at a time, so that none waits for the one before it.
+/// Fills `points` with the grid points after `before`. Computes four at a time, to avoid a dependency on the
+/// previous point.
 fn fill_points(before: i64, interval: i64, points: &mut [i64]) {
     let mut next: [i64; 4] =
         std::array::from_fn(|lane| before.wrapping_add(interval.wrapping_mul(LANES[lane])));
@@ -109,7 +110,7 @@ fn fill_points(before: i64, interval: i64, points: &mut [i64]) {
     }
 }
 
-/// Intervals from the point before a group of four.
+/// The distance of each of four points from the point before their group, in intervals.
 const LANES: [i64; 4] = [1, 2, 3, 4];
 
 fn some_set(numbers: &[i64]) -> bool {
@@ -137,7 +138,8 @@ fn sampled_interval(timestamps: &[i64]) -> i64 {
     (*sample[..take].select_nth_unstable(take / 2).1).max(0)
 }
 
-/// Fills both columns. Each step is rounded by itself, so that slow drift ends in the jitter, not in skips.
+/// Fills the skip and jitter columns. Each step is rounded separately, so that slow drift ends up in the
+/// jitter, not in skips.
 fn fill_grid(timestamps: &[i64], interval: i64, skips: &mut Vec<i64>, jitter: &mut Vec<i64>) {
     skips.clear();
     jitter.clear();
@@ -174,13 +176,14 @@ fn read_front(reader: &mut Reader<'_>, origin: i64) -> Option<(u8, i64, Timestam
     Some((flags, interval, TimestampSummary { count, first, last }))
 }
 
-/// Count, first and last timestamp, without decoding the others. `None` if the front is damaged.
+/// Returns the count and the first and last timestamp, without decoding the others. Returns `None` if the
+/// header is corrupt.
 pub(crate) fn summarize_timestamps(vector: &[u8], origin: i64) -> Option<TimestampSummary> {
     let (_, _, summary) = read_front(&mut Reader::new(vector), origin)?;
     Some(summary)
 }
 
-/// Appends all timestamps of a vector, strictly ascending. `None` if it is damaged.
+/// Appends all timestamps of a vector, strictly ascending. Returns `None` if the vector is corrupt.
 pub(crate) fn decode_timestamps(
     vector: &[u8],
     origin: i64,
@@ -206,7 +209,7 @@ pub(crate) fn decode_timestamps(
     let mut exceptions = [(0, 0); EXCEPTIONS_MAX];
     let mut exception_count = 0;
     if flags & JITTER > 0 {
-        // Most scrapes are as late as the others.
+        // Most scrapes have the same jitter.
         let column = reader.clone();
         let usual = ints::decode_exceptions(&mut reader, count, |at, jitter| {
             if let Some(exception) = exceptions.get_mut(exception_count) {
@@ -246,7 +249,7 @@ pub(crate) fn decode_timestamps(
             *timestamp = timestamp.wrapping_add(*jitter);
         }
     }
-    // All pairs are looked at, because that takes less time than to stop at one.
+    // Checking all pairs is faster than exiting early.
     let ascending = decoded.windows(2).fold(true, |ascending, pair| ascending & (pair[0] < pair[1]));
     (ascending && decoded.last() == Some(&last)).then_some(())
 }

@@ -1,4 +1,4 @@
-//! A chunk of values.
+//! Chunk encoding for float values.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
@@ -12,15 +12,15 @@
 //! | 1 constant decimal | exponent `e` (1 byte); `m` (zigzag varint): all values are `m / 10^e` |
 //! | 2 decimal | scale; patches; column of `m` |
 //! | 3 near decimal | scale; patches; bytes of the next column (varint); column of `m`; column of residuals in units in the last place |
-//! | 4 places | scale (0); patches; column of the values' places in the order of all values: the bits as a signed number, all but the sign inverted if it is negative |
+//! | 4 places | scale (0); patches; column of the values' ranks in the order of all values: the bits as a signed number, all but the sign inverted if it is negative |
 //! | 5 xor | 8 bytes: the bits of the last value, little-endian; stream of `xor.rs` |
 //!
 //! Scale, 1 byte: bits 0-3: exponent `e`; bit 4: values are `m * 10^-e` instead of `m / 10^e`; bit 5: there are
 //! patches. Columns are those of `ints.rs`, with the last number stored.
 //!
-//! Patches, if any: their count (varint), then each: varint of twice the values since the patch before
-//! (exclusive; from the start for the first), plus one if 8 bytes with the value's bits follow; otherwise it
-//! is a stale marker. They replace what the column says.
+//! Patches, if any: their count (varint), then for each a varint of twice the number of values since the
+//! previous patch (exclusive; from the start for the first). One is added if 8 bytes with the value's bits
+//! follow; otherwise the value is a stale marker. A patch overrides the value in the column.
 
 use std::ops::Range;
 
@@ -51,7 +51,7 @@ const SCALE_UNKNOWN: u8 = 0xc0;
 /// Bits of a patch that is not a stale marker, for estimates.
 const PATCH_COST: u64 = 72;
 
-/// What the kind of a chunk says of its values besides the class.
+/// The flags in a chunk's kind byte that describe its values.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct ValueFlags(u8);
 
@@ -97,7 +97,7 @@ pub(crate) fn encode_values(values: &[f64], effort: Effort, scratch: &mut Scratc
 
 fn encode_constant(value: f64, out: &mut Vec<u8>) -> u8 {
     for exponent in 0..=decimal::EXPONENT_MAX {
-        // From 2^47 on, a varint takes as long as the bits.
+        // From 2^47 on, a varint is as long as the raw bits.
         if let Some(number) = decimal::decimal(value, exponent).filter(|m| bit_length(m.unsigned_abs()) < 48)
         {
             out.push(exponent);
@@ -109,7 +109,7 @@ fn encode_constant(value: f64, out: &mut Vec<u8>) -> u8 {
     CONSTANT
 }
 
-/// Encodes values as decimals, if all that are finite are; otherwise in the cheapest class.
+/// Encodes the values as decimals if all finite values are decimal, and otherwise in the cheapest class.
 fn encode_varying(values: &[f64], effort: Effort, scratch: &mut Scratch, out: &mut Vec<u8>) -> u8 {
     let Scratch { buffers, numbers, residuals, places, patches } = scratch;
     let patched = |patches: &[usize]| PATCH_COST * patches.len() as u64;
@@ -163,7 +163,7 @@ fn encode_varying(values: &[f64], effort: Effort, scratch: &mut Scratch, out: &m
     XOR
 }
 
-/// Fills `places`; values that are not finite are patched, if they are at most a 16th.
+/// Fills `ranks`. Values that are not finite are patched if they are at most a 16th of all values.
 fn fill_places(values: &[f64], places: &mut Vec<i64>, patches: &mut Vec<usize>) {
     places.clear();
     patches.clear();
@@ -207,7 +207,7 @@ fn put_scale(scale: Scale, values: &[f64], patches: &[usize], out: &mut Vec<u8>)
     }
 }
 
-/// The patches of a chunk, still as bytes.
+/// The encoded patches of a chunk.
 #[derive(Clone, Debug)]
 struct Patches<'a> {
     left: usize,
@@ -216,7 +216,7 @@ struct Patches<'a> {
 }
 
 impl<'a> Patches<'a> {
-    /// The scale, and the patches after it. The reader ends behind them.
+    /// Reads the scale and the patches, and advances the reader past them.
     fn read(reader: &mut Reader<'a>, count: usize) -> Option<(Scale, Self)> {
         let byte = reader.u8()?;
         if byte & SCALE_UNKNOWN > 0 {
@@ -237,7 +237,7 @@ impl<'a> Patches<'a> {
         Some((scale, patches))
     }
 
-    /// The next patch, of which there is one.
+    /// Reads the next patch. At least one must be left.
     fn take(&mut self) -> Option<(usize, f64)> {
         let word = self.reader.varint()?;
         let index = self.next.checked_add(usize::try_from(word >> 1).ok()?)?;
@@ -247,7 +247,7 @@ impl<'a> Patches<'a> {
         Some((index, f64::from_bits(bits)))
     }
 
-    /// Replaces patched values of `range`, which are `values`.
+    /// Applies the patches within `range` to `values`, which holds that range.
     fn apply(mut self, range: &Range<usize>, values: &mut [f64]) -> Option<()> {
         while self.left > 0 {
             let (index, value) = self.take()?;
@@ -259,7 +259,7 @@ impl<'a> Patches<'a> {
     }
 }
 
-/// Class and count.
+/// Reads the class and the value count.
 fn read_kind(reader: &mut Reader<'_>) -> Option<(u8, usize)> {
     let kind = reader.u8()?;
     let count = usize::try_from(reader.varint()?).ok()?;
@@ -267,14 +267,14 @@ fn read_kind(reader: &mut Reader<'_>) -> Option<(u8, usize)> {
     known.then_some((kind & CLASS_MASK, count))
 }
 
-/// Appends all values of a chunk. `None` if it is damaged.
+/// Appends all values of a chunk. Returns `None` if the chunk is corrupt.
 pub(super) fn decode_values(chunk: &[u8], scratch: &mut Scratch, values: &mut Vec<f64>) -> Option<()> {
     let (_, count) = read_kind(&mut Reader::new(chunk))?;
     decode_value_range(chunk, 0..count, scratch, values)
 }
 
-/// Appends the values at `range`. In a chunk of more than 1,024 values it decodes little more than those.
-/// `None` if the chunk is damaged or shorter.
+/// Appends the values at `range`. In a chunk of more than 1,024 values, it decodes little more than that
+/// range. Returns `None` if the chunk is corrupt or too short.
 pub(crate) fn decode_value_range(
     chunk: &[u8],
     range: Range<usize>,

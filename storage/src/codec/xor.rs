@@ -1,10 +1,10 @@
-//! Floats as the changed bits of each against the one before (Gorilla, Pelkonen et al., VLDB 2015, 4.1.2),
-//! for values that neither scaling nor counting in bit patterns makes small.
+//! XOR encoding of floats (Gorilla, Pelkonen et al., VLDB 2015, 4.1.2), for values that neither scaling nor
+//! differences of bit patterns compress well.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
 //! | restart points | varint each | bytes of each section; only with more than 1,024 values |
-//! | sections | bits, filled up to a byte | the first value's 64 bits; then per value: `0` the same; `01` the changed bits at the last place; `11` 6 bits count of leading zeros, 6 bits count of changed bits less one, the changed bits |
+//! | sections | bits, filled up to a byte | the first value's 64 bits; then per value: `0` the same; `01` the changed bits at the previous position; `11` 6 bits count of leading zeros, 6 bits count of changed bits minus one, the changed bits |
 //!
 //! Bits are sent least significant first. With more than 1,024 values, a section has 512 of them, else all.
 
@@ -13,16 +13,16 @@ use saturn_model::varint::put_varint;
 use super::bitio::{BitReader, BitWriter, bytes_of_bits};
 use crate::wire::Reader;
 
-/// Values of one section.
+/// The number of values in one section.
 const SECTION: usize = 512;
-/// Up to so many values are one section.
+/// A chunk with at most this many values is a single section.
 const UNDIVIDED_MAX: usize = 1024;
 
 fn section_length(count: usize) -> usize {
     if count > UNDIVIDED_MAX { SECTION } else { count.max(1) }
 }
 
-/// The place of the last changed bits.
+/// The position and length of the most recently changed bits.
 #[derive(Clone, Copy, Debug, Default)]
 struct Window {
     trailing: u32,
@@ -42,7 +42,7 @@ impl Window {
     }
 }
 
-/// Bytes of the encoding.
+/// The size of the encoding in bytes.
 pub(super) fn cost(values: &[f64]) -> usize {
     let mut bytes = 0;
     for section in values.chunks(section_length(values.len())) {

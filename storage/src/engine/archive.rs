@@ -1,5 +1,5 @@
-//! How an engine checks the archive and the other replicas before it drops raw samples (`exchange/verified.rs`), and how it reads
-//! them in the archive afterwards.
+//! Interfaces through which the engine checks the archive and the other replicas before it drops raw samples
+//! (`exchange/verification.rs`), and reads those samples from the archive afterwards.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -15,39 +15,41 @@ pub(crate) const PAGE: u8 = b'p';
 /// The first byte of the key of a row of series names.
 pub(crate) const NAMES: u8 = b'n';
 
-/// An archive, as far as an engine needs it: for days whose samples are gone here, or are about to go.
+/// The engine's view of the archive, for days whose raw samples have been dropped locally or are about to be.
 pub trait Archive: std::fmt::Debug + Send + Sync {
-    /// A number that changes with the objects that a restore would find of a shard's time range.
+    /// A number that changes whenever the objects that a restore would read for a shard's time range change.
     fn revision(&self, shard: ShardId, range: Range<i64>) -> u64;
 
-    /// Reads these objects from the store itself, and verifies them. Blocks.
+    /// Reads these objects from the object store itself, and verifies them. Blocks.
     ///
     /// # Errors
-    /// A text that says why they cannot be had now.
+    /// A description of why the objects are currently unavailable.
     fn objects(&self, shard: ShardId, range: Range<i64>) -> Result<Vec<StoredObject>, String>;
 
-    /// The last deletion of a shard that it knows of.
+    /// The number of the shard's last deletion that the archive knows of.
     fn deleted_through(&self, shard: ShardId) -> u64;
 
     /// The deletions that are not yet applied to the object of a day. `None` if there is no such object.
     fn pending_deletions(&self, shard: ShardId, day: TimestampMs) -> Option<Vec<Selection>>;
 
-    /// How long it keeps samples; `None`: for ever.
+    /// The archive's retention period; `None` means forever.
     fn kept(&self) -> Option<Duration>;
 
-    /// Samples of whole days before this time go as soon as the archive has them, however long they would be kept.
+    /// The early eviction boundary: raw samples of whole days before this time are dropped as soon as the
+    /// archive has them, regardless of their retention.
     fn release_before(&self, shard: ShardId) -> TimestampMs;
 
-    /// The rows that [`ArchivedDay::select`] chooses of each day, with their keys. Blocks.
+    /// Reads the rows that [`ArchivedDay::select`] chooses for each day, with their keys. Blocks.
     ///
     /// # Errors
-    /// As with [`Archive::objects`].
+    /// As with [`ArchiveBackend::objects`].
     fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<Rows>, String>;
 }
 
-/// The other replicas of an engine's shards.
+/// Compares days with the other replicas of the engine's shards.
 pub trait Replicas: std::fmt::Debug + Send + Sync {
-    /// Whether a quorum of the shard, with this node in it, has the same samples of a day. Blocks, but not once `is_stopping`.
+    /// Whether a quorum of the shard that includes this node has the same samples for a day. Blocks, but
+    /// returns early once `is_stopping` is true.
     fn agree(&self, shard: ShardId, day: TimestampMs, is_stopping: &dyn Fn() -> bool) -> bool;
 }
 
@@ -56,26 +58,27 @@ pub trait Replicas: std::fmt::Debug + Send + Sync {
 pub struct StoredObject {
     /// The first millisecond of its day or window.
     pub start: TimestampMs,
-    /// Ascending by key.
+    /// The rows, ascending by key.
     pub rows: Rows,
-    /// The deletions since it was written.
+    /// The deletions since the object was written.
     pub deletions: Vec<Selection>,
 }
 
-/// Rows of an archived object, by their keys.
+/// Rows of an archived object, as key-value pairs.
 pub type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// A day of which some series are read.
+/// A request for some series of one archived day.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchivedDay {
-    /// Its first millisecond.
+    /// The first millisecond of the day.
     pub day: TimestampMs,
-    /// In their order.
+    /// The requested series, in key order.
     pub(crate) series: Vec<SeriesKey>,
 }
 
 impl ArchivedDay {
-    /// The positions of the pages that may have the series. `keys`: of all rows of the object, in the order in which they were written.
+    /// Returns the positions of the pages that may contain the series. `keys` are the keys of all rows of the
+    /// object, in write order.
     ///
     /// Version 0.2.0 wrote pages with shortened keys, which can also match a series that is not in the object. For such an object,
     /// `with_names` adds the rows that name the series of these pages.

@@ -1,5 +1,5 @@
-//! From which time on samples of a tenant have come or gone since a moment. Whoever remembers an answer learns here how much of it
-//! still holds.
+//! Tracks the earliest timestamp at which a tenant's samples were added or removed since a given read
+//! position. The results cache uses this to find how much of a cached result is still valid.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant, SystemTime};
@@ -7,15 +7,16 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 use saturn_model::TenantId;
 
-/// Changes are remembered for so long.
+/// How long changes are tracked.
 const KEPT: Duration = Duration::from_secs(15 * 60);
-/// Changes within so long are remembered as one; later within a part of their age.
+/// Changes within this duration are recorded as one. Older changes are coalesced within a fraction of their
+/// age.
 const TOGETHER: Duration = Duration::from_millis(100);
 const PART_OF_AGE: u32 = 8;
-/// A tenant's changes are brought together when there are more.
+/// A tenant's changes are coalesced when there are more than this many.
 const CHANGES_MAX: usize = 128;
 
-/// See the module's description. All moments count from when the storage was opened.
+/// The recent changes of all tenants. Read positions are durations since the storage was opened.
 #[derive(Debug)]
 pub(crate) struct Changes {
     begun: Instant,
@@ -25,21 +26,22 @@ pub(crate) struct Changes {
 
 #[derive(Debug, Default)]
 struct State {
-    /// What changed before is not known.
+    /// Changes before this position are unknown.
     since: Duration,
     tenants: HashMap<TenantId, Recent>,
 }
 
-/// Ascending in all times: a change hides those before it that begin later.
+/// A tenant's changes, ascending in both position and timestamp: a change supersedes earlier changes that
+/// start at a later timestamp.
 #[derive(Debug, Default)]
 struct Recent(VecDeque<Change>);
 
-/// Samples came or went.
+/// One or more coalesced additions or removals of samples.
 #[derive(Clone, Copy, Debug)]
 struct Change {
     first: Duration,
     last: Duration,
-    /// Only samples from this time on, in milliseconds.
+    /// The earliest affected timestamp, in milliseconds.
     from_ms: i64,
 }
 
@@ -57,7 +59,8 @@ impl Recent {
         }
     }
 
-    /// Of two neighbours, the later one is as if it began as early as the other.
+    /// Coalesces adjacent changes. The later change is treated as if it started at the earlier one's
+    /// timestamp.
     fn bring_together(&mut self, now: Duration) {
         let mut fewer: VecDeque<Change> = VecDeque::new();
         for change in self.0.drain(..).filter(|change| now - change.last <= KEPT) {
@@ -79,7 +82,7 @@ impl Changes {
         Self { begun: Instant::now(), process, state: Mutex::default() }
     }
 
-    /// Names the time since the storage was opened: there is none before.
+    /// Identifies this run of the storage. Read positions are only valid within one run.
     pub(crate) fn process(&self) -> u64 {
         self.process
     }
@@ -88,15 +91,15 @@ impl Changes {
         self.begun.elapsed()
     }
 
-    /// Samples of the tenant from this time on have come or gone. To be said once reads see that, and before anybody is told that it
-    /// is done.
+    /// Records that samples of the tenant changed from `from_ms` on. Call this after reads see the change and
+    /// before it is acknowledged.
     pub(crate) fn note(&self, tenant: &TenantId, from_ms: i64) {
         self.note_at(self.now(), tenant, from_ms);
     }
 
     fn note_at(&self, now: Duration, tenant: &TenantId, from_ms: i64) {
         let mut state = self.state.lock();
-        // Another thread may have been later and quicker.
+        // Another thread may have read a later time but taken the lock first.
         match state.tenants.get_mut(tenant) {
             Some(recent) => {
                 let now = recent.0.back().map_or(now, |change| now.max(change.last));
@@ -106,12 +109,12 @@ impl Changes {
         }
     }
 
-    /// Samples of any time and tenant have come or gone.
+    /// Records that samples of any tenant and timestamp may have changed.
     pub(crate) fn note_everything(&self) {
         self.state.lock().since = self.now();
     }
 
-    /// From which time on samples of the tenant have come or gone since a moment. `None`: none have.
+    /// The earliest timestamp at which the tenant's samples changed since `position`, or `None` if none did.
     pub(crate) fn since(&self, tenant: &TenantId, moment: Duration) -> Option<i64> {
         self.since_at(self.now(), tenant, moment)
     }
@@ -125,7 +128,7 @@ impl Changes {
         recent.0.iter().find(|change| change.last >= moment).map(|change| change.from_ms)
     }
 
-    /// Forgets tenants whose samples have not changed for long.
+    /// Removes tenants without recent changes.
     pub(crate) fn sweep(&self) {
         let now = self.now();
         let is_recent =
@@ -149,7 +152,7 @@ mod tests {
     #[test]
     fn late_samples_are_seen_until_they_are_long_ago() {
         let (changes, a) = (Changes::new(), tenant("a"));
-        // Samples of the present, and one of long ago.
+        // Record current samples, and one very old sample.
         for second in 1..2000_u32 {
             let time = if second == 1000 { 5000 } else { i64::from(second) * 1000 };
             changes.note_at(second * SECOND, &a, time);
@@ -192,7 +195,7 @@ mod tests {
             }
             let (now, moment) = (Duration::from_millis(now.into()), Duration::from_millis(moment.into()));
             let found = changes.since_at(now, &a, moment);
-            // It may say more than has changed, but never less.
+            // The tracker may over-report changes, but never under-report them.
             prop_assert!(expected.is_none_or(|expected| found.is_some_and(|found| found <= expected)));
         }
     }

@@ -1,4 +1,4 @@
-//! The clock that retention and merges use.
+//! The clock that retention and compaction use.
 //!
 //! A wall clock can jump, and retention cannot be undone. So the caller may provide a more reliable clock.
 
@@ -6,12 +6,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Tells the milliseconds since the Unix epoch. By default, the wall clock does.
+/// Source of the current time in milliseconds since the Unix epoch. The default is the wall clock.
 #[derive(Clone)]
 pub struct StorageClock(Arc<dyn Fn() -> i64 + Send + Sync>);
 
 impl StorageClock {
-    /// Asks `now_ms` whenever maintenance begins.
+    /// Creates a clock that calls `now_ms` whenever the engine needs the time, such as at the start of
+    /// maintenance.
     pub fn new(now_ms: impl Fn() -> i64 + Send + Sync + 'static) -> Self {
         Self(Arc::new(now_ms))
     }

@@ -1,7 +1,8 @@
-//! Free disk space: appends stop before the disk is full.
+//! Monitors free disk space, so that appends stop before the disk is full.
 //!
-//! It is better to refuse a write early than to fail in the middle. Below the reserve, appends get a typed error,
-//! while reads, flushes and merges continue; flushes and merges free space. Appends resume by themselves.
+//! Rejecting a write early is better than failing in the middle of it. Below the reserve, appends get a typed
+//! error, while reads, flushes and compactions continue; flushes and compactions free space. Appends resume
+//! automatically.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -12,15 +13,15 @@ use parking_lot::Mutex;
 use crate::engine::metrics::Metrics;
 use crate::error::StorageError;
 
-/// How often the file system is asked.
+/// How often the file system is queried.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// How often the free space is noted for the forecast.
+/// How often the free space is recorded for the forecast.
 const NOTE_EVERY: Duration = Duration::from_secs(600);
 /// How far the forecast looks back: retention frees space once a day.
 const TREND: Duration = Duration::from_secs(24 * 3600);
 
-/// The file system of a data directory.
+/// Free-space monitor for the file system of a data directory.
 #[derive(Debug)]
 pub(crate) struct Disk {
     dir: PathBuf,
@@ -36,12 +37,13 @@ struct Answer {
     free: u64,
 }
 
-/// The free space of the last day, the oldest first.
+/// The free space over the last day, oldest first.
 #[derive(Debug, Default)]
 struct Trend(VecDeque<Answer>);
 
 impl Trend {
-    /// Seconds until only `reserve` is free, if the disk goes on as in the last day. Infinite if it does not fill, and during the first day.
+    /// Seconds until only `reserve` is free, at the rate of the last day. Infinite if the disk is not filling
+    /// up, and during the first day.
     #[expect(clippy::cast_precision_loss, reason = "a forecast")]
     fn seconds_left(&mut self, now: Answer, reserve: u64) -> f64 {
         if self.0.back().is_none_or(|last| now.at - last.at >= NOTE_EVERY) {
@@ -59,12 +61,12 @@ impl Trend {
 }
 
 impl Disk {
-    /// `reserve`: bytes that must stay free.
+    /// Creates a monitor that keeps `reserve` bytes free.
     pub(crate) fn new(dir: PathBuf, reserve: u64) -> Self {
         Self { dir, reserve, last: Mutex::new(None), trend: Mutex::default() }
     }
 
-    /// Refuses if less than the reserve is free.
+    /// Returns `DiskFull` if less than the reserve is free.
     pub(crate) fn check(&self, metrics: &Metrics) -> Result<(), StorageError> {
         if self.reserve == 0 {
             return Ok(());
@@ -76,7 +78,7 @@ impl Disk {
         Err(StorageError::DiskFull { dir: self.dir.clone(), free, reserve: self.reserve })
     }
 
-    /// How full the disk is, as `df` says it. 0 if the file system does not answer.
+    /// The used percentage of the disk, as `df` reports it. Returns 0 if the file system cannot be queried.
     pub(crate) fn used_percent(&self) -> u64 {
         rustix::fs::statvfs(&self.dir).map_or(0, |found| {
             let used = found.f_blocks.saturating_sub(found.f_bfree);
@@ -84,13 +86,13 @@ impl Disk {
         })
     }
 
-    /// Bytes that are free, as of a moment ago.
+    /// Free bytes, cached for `POLL_INTERVAL`.
     pub(crate) fn free(&self, metrics: &Metrics) -> u64 {
         let mut last = self.last.lock();
         if let Some(answer) = last.filter(|answer| answer.at.elapsed() < ASK_EVERY) {
             return answer.free;
         }
-        // If the file system does not answer, it does not count as full.
+        // If the file system cannot be queried, it does not count as full.
         let free = rustix::fs::statvfs(&self.dir)
             .map_or(u64::MAX, |found| found.f_bavail.saturating_mul(found.f_frsize));
         let was_full = last.is_some_and(|answer| answer.free < self.reserve);

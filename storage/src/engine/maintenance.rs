@@ -1,7 +1,8 @@
-//! Maintenance: removes idle series from memory, and runs retention and merges, at its own interval.
+//! Background maintenance: periodically evicts idle series from memory, and runs retention and compaction.
 //!
-//! One thread does this, unless an operator asks for a round. It works window by window and lets a requested flush go first, because a flush frees
-//! memory and the log. Damage in one window does not stop the others.
+//! One thread does this, unless an operator requests a round. It works window by window and yields to a
+//! requested flush, because a flush frees memory and the WAL. Corruption in one window does not stop the
+//! others.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -15,13 +16,13 @@ use crate::segments::{expiry, join, live};
 /// How long a round waits for a requested flush before it checks again.
 const GIVE_WAY: Duration = Duration::from_millis(100);
 
-/// The thread: a round at every interval, until it is stopped.
+/// The maintenance thread: runs a round at every interval until it is stopped.
 pub(crate) fn run_guarded(store: &Store) {
     let run = || {
         while !store.maintenance_stop.wait(store.options.maintenance_interval) {
             match counted_round(store) {
                 Ok(()) => {}
-                // The log has told why.
+                // The WAL has already logged the reason.
                 Err(StorageError::Failed { .. } | StorageError::Closed) => return,
                 Err(error) => tracing::error!(
                     error = &error as &dyn std::error::Error,
@@ -35,7 +36,8 @@ pub(crate) fn run_guarded(store: &Store) {
     }
 }
 
-/// One round, for the thread or for `Engine::compact`. Rounds do not overlap: a second one waits.
+/// Runs one round and records its metrics, for the thread or for `Engine::compact`. Rounds do not overlap: a
+/// second one waits.
 pub(crate) fn counted_round(store: &Store) -> Result<(), StorageError> {
     let _only_one = store.maintaining.lock();
     let started = Instant::now();
@@ -54,7 +56,8 @@ fn round(store: &Store) -> Result<(), StorageError> {
     store.sweep();
     let now_ms = store.options.clock.now_ms();
     expiry::expire(store, now_ms)?;
-    // Days in memory have no kept samples: until they are flushed and merged, long queries read all of their samples.
+    // Days in memory have no downsampled data, so long queries read all their samples until they are flushed
+    // and compacted.
     if store.holds_backfill() {
         store.flush_signal.request();
     }
@@ -68,13 +71,13 @@ fn round(store: &Store) -> Result<(), StorageError> {
             return Ok(());
         }
         if merge_or_join(store, now_ms)? == Step::Idle {
-            // Merges may have parted what is too old from the rest.
+            // Compactions may have separated expired series from the others.
             return expiry::expire(store, now_ms);
         }
     }
 }
 
-/// Does all that is due at `now_ms`: retention, then merges.
+/// Does all work that is due at `now_ms`: retention, then compactions.
 pub(crate) fn maintain(store: &Store, now_ms: i64) -> Result<(), StorageError> {
     store.sweep();
     expiry::expire(store, now_ms)?;
@@ -88,7 +91,7 @@ pub(crate) fn clean(store: &Store) -> Result<(), StorageError> {
     live::sweep(store)
 }
 
-/// Kept samples are joined once nothing is left to merge.
+/// Runs one compaction. Tier segments are compacted only when no raw segments are due.
 fn merge_or_join(store: &Store, now_ms: i64) -> Result<Step, StorageError> {
     match merge::merge_one(store, now_ms)? {
         Step::Done => Ok(Step::Done),

@@ -1,4 +1,4 @@
-//! The crate's own metrics, built from the registry that the node passes in.
+//! The storage engine's Prometheus metrics, registered in the registry that the node passes in.
 
 use std::sync::atomic::AtomicU64;
 
@@ -7,7 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// Counters end in `_total` in the exposition; the client library adds that.
+/// The engine's metrics. The client library appends `_total` to counter names in the exposition.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     pub(crate) appended_samples: Counter,
@@ -203,7 +203,7 @@ impl Metrics {
     }
 }
 
-/// A count as the value of a gauge.
+/// Converts a count to a gauge value.
 pub(crate) fn gauge(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }

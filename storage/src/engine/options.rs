@@ -12,70 +12,71 @@ use crate::engine::durability::Durability;
 use crate::engine::steps::StepHook;
 use crate::segments::retention::Retention;
 
-/// An option that tenants can have of their own.
+/// An option with a default and per-tenant overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PerTenant<T> {
-    /// For every tenant without one of its own.
+    /// The value for tenants without an override.
     pub default: T,
-    /// For these tenants.
+    /// The overrides.
     pub tenants: BTreeMap<TenantId, T>,
 }
 
 impl<T: Copy> PerTenant<T> {
-    /// What holds for a tenant.
+    /// The effective value for a tenant.
     pub fn of(&self, tenant: &TenantId) -> T {
         self.tenants.get(tenant).copied().unwrap_or(self.default)
     }
 }
 
-/// Where an engine keeps its data, and its bounds.
+/// The data directory, limits and intervals of an engine.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
     /// The data directory; created if it does not exist.
     pub dir: PathBuf,
     /// Size at which a new WAL segment starts, in bytes. A segment may exceed it by one group.
     pub wal_segment_bytes: u64,
-    /// Most bytes written before one fdatasync. A larger record is a group of its own.
+    /// Maximum bytes written per fdatasync. A larger record forms its own group.
     pub group_commit_bytes_max: usize,
-    /// Most bytes that wait for the WAL's writer; appenders wait beyond it.
+    /// Maximum bytes queued for the WAL writer; beyond this, appenders wait.
     pub wal_queue_bytes_max: usize,
     /// The initial durability of tenants.
     pub durability: PerTenant<Durability>,
-    /// Longest time between the write of a record to the log and its sync.
+    /// Maximum time between the write of a record to the WAL and its sync.
     pub sync_interval: Duration,
-    /// Bytes of samples in memory at which a flush starts. Twice as many are refused as overload.
+    /// Head size in bytes at which a flush starts. At twice this size, appends are rejected as overload.
     pub flush_head_bytes_max: usize,
-    /// WAL size at which a flush starts, in bytes: bounds the time to start again.
+    /// WAL size in bytes at which a flush starts. This bounds the restart time.
     pub flush_wal_bytes_max: u64,
     /// Longest time between flushes.
     pub flush_interval: Duration,
-    /// Time between rounds of maintenance: retention, and merges that are due.
+    /// Time between maintenance rounds, which run retention and due compactions.
     pub maintenance_interval: Duration,
-    /// Time between scrubs, which read everything on disk through its checksums; `None`: only when asked.
+    /// Time between scrubs, which verify the checksums of all data on disk. `None` means only on request.
     pub scrub_interval: Option<Duration>,
-    /// Most bytes that a scrub reads in a second; `None`: as fast as it can.
+    /// Maximum read rate of a scrub. `None` means unlimited.
     pub scrub_bytes_per_second: Option<NonZeroU64>,
     /// The initial retention.
     pub retention: Retention,
-    /// Which time it is for retention and merges.
+    /// The clock for retention and compaction.
     pub clock: StorageClock,
-    /// Free space on the disk, in bytes, below which appends are refused.
+    /// Free disk space in bytes below which appends are rejected.
     pub reserve_bytes: u64,
     /// Size of RocksDB's block cache, in bytes.
     pub block_cache_bytes: usize,
-    /// Size of the cache for look-ups of series that are not in memory, in bytes.
+    /// Size of the disk index cache, which serves lookups of series that are not in memory, in bytes.
     pub index_cache_bytes: usize,
-    /// How long a series stays in memory after its last sample came.
+    /// How long a series stays in memory after its last sample arrived.
     pub series_idle: Duration,
-    /// Maximum number of series in memory. Beyond it new series are refused; known series still take samples.
+    /// Maximum number of series in memory. Beyond it, new series are rejected; existing series still accept
+    /// samples.
     pub series_max: u64,
-    /// Most exemplars that a shard keeps of one tenant; 0: none are kept.
+    /// Maximum number of exemplars per tenant and shard. Zero disables exemplars.
     pub exemplars_per_shard_max: usize,
-    /// Most metrics of one tenant of which a shard keeps metadata.
+    /// Maximum number of metrics with metadata per tenant and shard.
     pub metadata_per_shard_max: usize,
-    /// Most table files that RocksDB keeps open.
+    /// Maximum number of table files that RocksDB keeps open.
     pub open_files_max: i32,
-    /// For tests that make an operation fail: a hook for its steps.
+    /// Failpoint hook, for tests that make an operation fail.
     pub steps: StepHook,
 }
 
@@ -110,34 +111,35 @@ impl EngineOptions {
     }
 }
 
-/// Bounds of one read.
+/// Limits of one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadLimits {
-    /// Most series of one shard.
+    /// Maximum number of series per shard.
     pub series_max: usize,
-    /// Most bytes that are handed out for one shard: 16 for each sample, and the labels.
+    /// Maximum bytes returned per shard, counting 16 for each sample, plus the labels.
     pub bytes_max: u64,
 }
 
-/// An engine's figures at one moment.
+/// A snapshot of the engine's statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EngineStats {
-    /// Series known, of all tenants and shards.
+    /// Series in memory, across all tenants and shards.
     pub series: u64,
-    /// Bytes that labels and postings of the series in memory take, roughly.
+    /// Approximate size of the labels and postings of the in-memory series, in bytes.
     pub index_bytes: u64,
-    /// Samples in memory, those that are just being flushed included.
+    /// Samples in memory, including those being flushed.
     pub head_samples: u64,
-    /// Bytes of memory of these samples: compressed, with the record of each series.
+    /// Memory used by these samples in bytes: the compressed chunks and the record of each series.
     pub head_bytes: u64,
-    /// Series that have samples in memory, those being flushed not included.
+    /// Series that have samples in memory, excluding samples being flushed.
     pub head_series: u64,
     /// Bytes of the WAL's segment files.
     pub wal_bytes: u64,
     /// Bytes of RocksDB's table files.
     pub disk_bytes: u64,
-    /// Samples in them, as counted within the last minutes.
+    /// Samples in the table files, as counted within the last minutes.
     pub disk_samples: u64,
-    /// Segments on disk: one per flush, shard and 2 h window, until merges make one of several, and at last one per day.
+    /// Segments on disk. Each flush writes one per shard and 2 h window; compactions combine them, finally
+    /// into one per day.
     pub flushed_segments: u64,
 }

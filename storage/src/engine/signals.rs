@@ -1,4 +1,4 @@
-//! How the engine's threads are woken and ended.
+//! Signals that wake and stop the engine's background threads.
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ pub(crate) enum Wake {
 }
 
 impl FlushSignal {
-    /// Asks for a flush soon.
+    /// Requests a flush.
     pub(crate) fn request(&self) {
         let mut state = self.state.lock();
         if !state.wanted {
@@ -40,13 +40,13 @@ impl FlushSignal {
         self.state.lock().wanted = false;
     }
 
-    /// Whether the thread is asked to flush, or to end.
+    /// Whether a flush or a stop has been requested.
     pub(crate) fn is_wanted(&self) -> bool {
         let state = self.state.lock();
         state.wanted || state.stopping
     }
 
-    /// Asks the thread to end.
+    /// Requests that the thread stops.
     pub(crate) fn stop(&self) {
         self.state.lock().stopping = true;
         self.changed.notify_one();
@@ -67,7 +67,7 @@ impl FlushSignal {
     }
 }
 
-/// Ends the threads for maintenance and scrubs.
+/// Stops the maintenance and scrub threads.
 #[derive(Debug, Default)]
 pub(crate) struct Stop {
     stopping: Mutex<bool>,
@@ -75,18 +75,18 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
-    /// Asks the thread to end.
+    /// Requests that the threads stop.
     pub(crate) fn stop(&self) {
         *self.stopping.lock() = true;
         self.changed.notify_all();
     }
 
-    /// Whether somebody asked.
+    /// Whether a stop has been requested.
     pub(crate) fn is_stopping(&self) -> bool {
         *self.stopping.lock()
     }
 
-    /// Waits. Whether the thread shall end.
+    /// Waits for a stop request, at most for `at_most`. Returns whether the thread must stop.
     pub(crate) fn wait(&self, at_most: Duration) -> bool {
         let mut stopping = self.stopping.lock();
         let until = Instant::now() + at_most;

@@ -1,9 +1,9 @@
-//! Opens the engine: the database and the log, with a progress report.
+//! Engine startup: opens the database and replays the WAL, with progress reporting.
 //!
-//! One thread reads and checks the log. Workers apply its records, each to its own shards, so the order within a
-//! shard is that of the log. Memory is limited: few records are in flight, and a head that reaches the flush
-//! limit is flushed at the end of a log segment, when none are. So every attempt to start gets further than the
-//! last one, even if it is killed.
+//! One thread reads and checks the WAL. Workers apply its records, each to its own shards, so the order
+//! within a shard is that of the WAL. Memory is limited: few records are in flight, and a head that reaches
+//! the flush limit is flushed at the end of a WAL file, when no records are in flight. So every startup
+//! attempt gets further than the previous one, even if it is killed.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
@@ -31,12 +31,12 @@ use crate::segments::flush;
 use crate::segments::keys::{KeptSegment, Segment, Tombstone, Window};
 use crate::wal::{self, AppendRecord, FIRST_LOG_FILE, Sink, Wal, WalOptions};
 
-/// Most threads that apply the log.
+/// Maximum number of replay workers.
 const WORKERS_MAX: usize = 8;
-/// Most records that wait for one of them.
+/// Maximum number of queued records per worker.
 const RECORDS_WAITING_MAX: usize = 32;
 
-/// An engine that is about to be opened.
+/// Opens an engine, and exposes the progress while it does.
 #[derive(Debug)]
 pub struct Opening {
     options: EngineOptions,
@@ -44,7 +44,7 @@ pub struct Opening {
     progress: OpenProgress,
 }
 
-/// The progress of opening. Clones look at the same engine. `Display` describes it.
+/// The progress of opening an engine. Clones share the same state, and `Display` describes it.
 #[derive(Clone, Debug, Default)]
 pub struct OpenProgress {
     state: Arc<ProgressState>,
@@ -69,13 +69,14 @@ enum Phase {
 }
 
 impl OpenProgress {
-    /// Bytes read, and bytes to read in all, of the part of opening that takes longest; (0, 0) before it.
+    /// Bytes done and total bytes of the WAL replay, which is the longest phase. Returns (0, 0) before it
+    /// starts.
     pub fn bytes(&self) -> (u64, u64) {
         (self.state.done.load(Ordering::Relaxed), self.state.total.load(Ordering::Relaxed))
     }
 
-    /// Makes [`Opening::open`] end soon with [`StorageError::Closed`], if it still replays the log. The work so
-    /// far is kept.
+    /// Makes [`EngineOpener::open`] return [`StorageError::Closed`] soon, if it is still replaying the WAL.
+    /// The work so far is kept.
     pub fn cancel(&self) {
         self.state.cancelled.store(true, Ordering::Relaxed);
     }
@@ -111,11 +112,11 @@ impl fmt::Display for OpenProgress {
 }
 
 impl Engine {
-    /// Opens the data directory, creating it if needed, and replays the log. Blocks. [`Opening`] does the same
-    /// and reports its progress.
+    /// Opens the data directory, creating it if needed, and replays the WAL. Blocks. [`EngineOpener`] does
+    /// the same and reports its progress.
     ///
     /// # Errors
-    /// `InUse` if another process has it, `Corrupt` if stored data is damaged, `Unavailable` on IO errors.
+    /// `InUse` if another process has it open, `Corrupt` if stored data is corrupt, `Unavailable` on IO errors.
     pub fn open(options: EngineOptions, registry: &mut Registry) -> Result<Self, StorageError> {
         Opening::new(options, registry).open()
     }
@@ -128,16 +129,16 @@ impl Opening {
         Self { options, metrics, progress: OpenProgress::default() }
     }
 
-    /// To be looked at while [`Opening::open`] runs.
+    /// A handle for observing the progress while [`EngineOpener::open`] runs.
     pub fn progress(&self) -> OpenProgress {
         self.progress.clone()
     }
 
-    /// Opens the data directory, creating it if needed, and replays the log. Blocks.
+    /// Opens the data directory, creating it if needed, and replays the WAL. Blocks.
     ///
     /// # Errors
-    /// `InUse` if another process has it, `Corrupt` if stored data is damaged, `Unavailable` on IO errors, `Closed`
-    /// after [`OpenProgress::cancel`].
+    /// `InUse` if another process has it open, `Corrupt` if stored data is corrupt, `Unavailable` on IO errors,
+    /// `Closed` after [`OpenProgress::cancel`].
     pub fn open(self) -> Result<Engine, StorageError> {
         let started = Instant::now();
         let Self { options, metrics, progress } = self;
@@ -145,7 +146,7 @@ impl Opening {
         for dir in [&options.dir, &wal_dir, &rocks_dir] {
             create_dir(dir)?;
         }
-        // The database's lock comes before anything that changes files.
+        // Take the database's lock before changing any files.
         let rocks = Rocks::open(&rocks_dir, &options)?;
         options.steps.pass("open: database opened")?;
         clear(&temporary_dir(&options.dir))?;
@@ -198,7 +199,8 @@ fn clear(temporary: &Path) -> Result<(), StorageError> {
     fs::create_dir(temporary).map_err(clearing)
 }
 
-/// Brings back series and segments from the database. Returns how many tables were removed that no row knows.
+/// Restores series and segments from the database. Returns the number of orphaned table files that were
+/// removed.
 fn restore(store: &Store, meta: &Meta) -> Result<usize, StorageError> {
     for resident in &meta.resident {
         let shard = store.shard(resident.shard);
@@ -248,7 +250,7 @@ fn restore(store: &Store, meta: &Meta) -> Result<usize, StorageError> {
     store.rocks.remove_orphans(|window, number| live.contains(&(window, number)))
 }
 
-/// Replays the log through workers. `replay_from` moves on with each flush.
+/// Replays the WAL through workers. Each flush advances `replay_from`.
 fn replay(
     store: &Store,
     dir: &Path,
@@ -268,7 +270,7 @@ fn replay(
     })
 }
 
-/// Applies the log.
+/// Replay sink that dispatches WAL records to the workers.
 struct Replay<'a> {
     store: &'a Store,
     dir: PathBuf,
@@ -299,7 +301,7 @@ impl Sink for Replay<'_> {
             return Ok(false);
         }
         if !*self.initialised {
-            // The log is there from its beginning, which is all that this says.
+            // This only records that the WAL is complete from its first file.
             self.store.rocks.initialise(FIRST_LOG_FILE)?;
             *self.initialised = true;
         }
@@ -314,10 +316,10 @@ impl Sink for Replay<'_> {
     }
 }
 
-/// What a worker is told.
+/// A message to a replay worker.
 enum Order {
     Apply(AppendRecord),
-    /// Answer when all before is applied.
+    /// Asks the worker to reply once all earlier records are applied.
     Settle(mpsc::SyncSender<()>),
 }
 
@@ -330,7 +332,7 @@ struct Workers {
 #[derive(Default)]
 struct WorkersState {
     failed: AtomicBool,
-    /// The first record that did not fit, in words.
+    /// Description of the first inconsistent record.
     misfit: Mutex<Option<String>>,
 }
 
@@ -360,7 +362,7 @@ impl Workers {
 
     fn apply(&self, record: AppendRecord) -> Result<(), String> {
         let worker = usize::from(record.shard.0) % self.orders.len();
-        // It can be gone only if it panicked, and then the scope panics too.
+        // The send fails only if the worker panicked, and then the scope panics too.
         let _ = self.orders[worker].send(Order::Apply(record));
         self.state.check()
     }

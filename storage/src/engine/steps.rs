@@ -1,8 +1,8 @@
-//! Named steps: the points at which tests simulate crashes.
+//! Failpoints: named steps at which tests simulate crashes.
 //!
-//! Every writing operation passes its steps in order. Tests can make it fail at a step, or stop it there while
-//! they cut the power ([`StepHook`]). Without a hook, a step costs one comparison. All steps are in [`STEPS`], so
-//! that a test can go through them.
+//! Every write operation passes its failpoints in order. Tests can make it fail at one, or pause it there
+//! while they cut the power ([`FailpointHook`]). Without a hook, a failpoint costs one comparison.
+//! [`FAILPOINTS`] lists all of them, so that a test can iterate over them.
 
 use std::fmt;
 use std::io;
@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use crate::error::StorageError;
 
-/// All steps, in no order that matters. `open:` steps are passed while an engine is opened, `wal:` steps by the
-/// log's thread and whoever removes log segments; a failure at those is final for the engine.
+/// All failpoints, in no particular order. The `open:` failpoints are passed while an engine is opened, and
+/// the `wal:` failpoints by the WAL thread and during the removal of WAL files. A failure at either kind is
+/// final for the engine.
 pub const STEPS: &[&str] = &[
     "open: database opened",
     "open: orphans removed",
@@ -45,23 +46,24 @@ pub const STEPS: &[&str] = &[
 
 type Hook = dyn Fn(&'static str) -> io::Result<()> + Send + Sync;
 
-/// What a test wants to happen at steps. By default nothing does.
+/// A test's callback for failpoints. The default does nothing.
 #[derive(Clone, Default)]
 pub struct StepHook(Option<Arc<Hook>>);
 
 impl StepHook {
-    /// Calls `hook` at every step. Its error makes the operation fail there; it may also never return.
+    /// Calls `hook` at every failpoint. An error makes the operation fail there; the hook may also never
+    /// return.
     pub fn new(hook: impl Fn(&'static str) -> io::Result<()> + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(hook)))
     }
 
-    /// An operation is at `step`.
+    /// Runs the hook for the failpoint `step`.
     pub(crate) fn reach(&self, step: &'static str) -> io::Result<()> {
         debug_assert!(STEPS.contains(&step), "{step:?} is not in the list of steps");
         self.0.as_ref().map_or(Ok(()), |hook| hook(step))
     }
 
-    /// The same as an error of the operation.
+    /// Runs the hook for `step`, and converts its error to a storage error.
     pub(crate) fn pass(&self, step: &'static str) -> Result<(), StorageError> {
         self.reach(step).map_err(|source| StorageError::Unavailable {
             action: format!("go on: {step}"),

@@ -1,4 +1,5 @@
-//! What the engine's threads share: shards, log, database, and the locks between whoever changes them.
+//! The state that the engine's threads share: shards, WAL, database, and the locks that order changes to
+//! them.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -32,7 +33,8 @@ use crate::segments::past::cache::PastCache;
 use crate::segments::retention::{Retention, Settled};
 use crate::wal::{self, Wal};
 
-/// Three samples a second for half an hour, and a little less than a day at 15 seconds.
+/// Average head samples per series above which the head holds a backfill. This equals three samples a second
+/// for half an hour, or a little less than a day at 15 seconds.
 const LIVE_SAMPLES_PER_SERIES_MAX: i64 = 5400;
 
 /// Everything that the engine's threads share.
@@ -42,46 +44,48 @@ pub(crate) struct Store {
     pub(crate) shards: RwLock<HashMap<ShardId, Arc<Shard>>>,
     /// The label pairs of all shards.
     pub(crate) dictionary: Arc<Dictionary>,
-    /// Cached look-ups of series that are not in memory.
+    /// Cached lookups of series that are not in memory.
     pub(crate) past: PastCache,
     pub(crate) rocks: Rocks,
     pub(crate) disk: Disk,
-    /// Set once the log is replayed.
+    /// Set once the WAL is replayed.
     wal: OnceLock<Wal>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) flush_signal: FlushSignal,
     pub(crate) maintenance_stop: Stop,
-    /// Number of the next flush, merge or tombstone. Every change of the list of live segments holds this lock.
+    /// Number of the next flush, compaction or tombstone. Every change to the list of live segments holds
+    /// this lock.
     pub(crate) next_segment: Mutex<u64>,
     pub(crate) disk_segments: AtomicU64,
-    /// Segments that are not live any more, whose files may still be read.
+    /// Segments that are no longer live, but whose files may still be read.
     pub(crate) graveyard: Mutex<Vec<Arc<Segment>>>,
-    /// Held by a merge from its choice to its end.
+    /// Held by a compaction from planning to completion.
     pub(crate) merging: Mutex<()>,
-    /// Shared by imports of archived samples, and exclusive for a join: a joined segment stands for all days with lower numbers, so none of
-    /// these may still be on its way.
+    /// Held shared by imports of archived samples, and exclusively by a tier compaction. A compacted tier
+    /// segment covers all days with lower numbers, so no import of such a day may be in progress.
     pub(crate) day_imports: RwLock<()>,
     /// Held by a round of maintenance.
     pub(crate) maintaining: Mutex<()>,
-    /// Data that merges skip, because it is damaged or too dense.
+    /// Data that compactions skip, because it is corrupt or too dense.
     pub(crate) quarantine: Mutex<HashSet<(ShardId, Scope)>>,
-    /// Number of samples of dropped shards in tables that others need, since the engine was opened.
+    /// The number of samples of dropped shards that remain in table files which other shards need, counted
+    /// since the engine was opened.
     pub(crate) dropped: Mutex<HashMap<Scope, u64>>,
     /// Shards in which retention has nothing to do until they change or more samples expire.
     pub(crate) settled: Mutex<HashMap<ShardId, Settled>>,
-    /// Days to be merged again, because retention wants only some of their series to go.
+    /// Days to compact again, because only some of their series have expired.
     pub(crate) divided: Mutex<HashSet<(ShardId, Scope)>>,
-    /// How long which tenant's samples are kept.
+    /// The retention of all tenants.
     pub(crate) retention: RwLock<Arc<Retention>>,
-    /// Which tenants' appends wait for fdatasync.
+    /// The durability level of each tenant.
     pub(crate) durability: RwLock<Arc<PerTenant<Durability>>>,
-    /// How many series tenants may have.
+    /// The series limits of each tenant.
     pub(crate) series_limits: RwLock<Arc<PerTenant<SeriesLimits>>>,
-    /// Which samples came or went lately.
+    /// Recent additions and removals of samples, per tenant.
     pub(crate) changes: Changes,
-    /// Windows that have not changed since they were read.
+    /// Hashes of windows that have not changed since they were read.
     pub(crate) known_windows: KnownWindows,
-    /// What has samples that are gone here.
+    /// The archive, which holds raw samples that were dropped locally.
     pub(crate) archive: OnceLock<Arc<dyn Archive>>,
     /// The other replicas of this node's shards.
     pub(crate) replicas: OnceLock<Arc<dyn Replicas>>,
@@ -90,18 +94,19 @@ pub(crate) struct Store {
     pub(crate) day_digests: DayDigests,
     /// Held by retention from its decision to downsample days until reads see that.
     pub(crate) downsampling: Mutex<()>,
-    /// New series that were refused lately.
+    /// New series that were rejected recently.
     pub(crate) refused: Refused,
-    /// Held while everything is read.
+    /// Held by a running scrub.
     pub(crate) scrubbing: Mutex<()>,
-    /// Signed: a flush may count samples out before their append has counted them in.
+    /// The number of samples in the head. Signed, because a flush may subtract samples before their append
+    /// has added them.
     head_samples: AtomicI64,
-    /// As `head_samples`: bytes of memory.
+    /// The size of the head in bytes. Signed for the same reason.
     head_bytes: AtomicI64,
 }
 
 impl Store {
-    /// Without shards and log.
+    /// Creates a store without shards or WAL.
     pub(crate) fn new(options: EngineOptions, rocks: Rocks, metrics: Arc<Metrics>, meta: &Meta) -> Self {
         Self {
             disk: Disk::new(options.dir.clone(), options.reserve_bytes),
@@ -141,12 +146,12 @@ impl Store {
         }
     }
 
-    /// How long which tenant's samples are kept.
+    /// The current retention of all tenants.
     pub(crate) fn retention(&self) -> Arc<Retention> {
         Arc::clone(&self.retention.read())
     }
 
-    /// Takes the log, behind what was replayed.
+    /// Installs the WAL, after the replay.
     pub(crate) fn start_wal(&self, wal: Wal) {
         self.wal.set(wal).expect("a log is started once");
     }
@@ -159,7 +164,7 @@ impl Store {
         temporary_dir(&self.options.dir)
     }
 
-    /// Where the table file of this window and number is made.
+    /// The temporary path at which the table file for this window and number is written.
     pub(crate) fn table_path(&self, window: Window, number: u64) -> PathBuf {
         self.temporary_dir().join(format!("{number:08}-{:08x}.sst", window.0))
     }
@@ -175,12 +180,12 @@ impl Store {
         shards
     }
 
-    /// A step at which tests can make an operation fail, see `steps.rs`.
+    /// A failpoint at which tests can make an operation fail; see `failpoints.rs`.
     pub(crate) fn failpoint(&self, step: &'static str) -> Result<(), StorageError> {
         self.options.steps.pass(step)
     }
 
-    /// The shard, which is added if it is new.
+    /// Returns the shard, creating it if needed.
     pub(crate) fn shard(&self, shard: ShardId) -> Arc<Shard> {
         let new = || Arc::new(Shard::new(shard, &self.dictionary));
         let added = || Arc::clone(self.shards.write().entry(shard).or_insert_with(new));
@@ -195,17 +200,17 @@ impl Store {
         u64::try_from(self.head_bytes.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
-    /// Whether memory reached the bound at which a flush starts.
+    /// Whether the head has reached the size at which a flush starts.
     pub(crate) fn is_head_full(&self) -> bool {
         self.head_bytes() >= self.options.flush_head_bytes_max as u64
     }
 
-    /// Whether memory holds more samples of each series than come in real time between two flushes.
+    /// Whether the head holds more samples per series than arrive in real time between two flushes.
     pub(crate) fn holds_backfill(&self) -> bool {
         self.metrics.head_samples.get() > self.metrics.series.get() * LIVE_SAMPLES_PER_SERIES_MAX
     }
 
-    /// Whether memory holds the maximum number of series. A replay of the log ignores this limit.
+    /// Whether memory holds the maximum number of series. WAL replay ignores this limit.
     pub(crate) fn is_full_of_series(&self) -> bool {
         self.metrics.series.get() >= gauge(self.options.series_max)
     }
@@ -239,12 +244,12 @@ impl Store {
         }
     }
 
-    /// Which series are idle now.
+    /// The current threshold for idle series.
     pub(crate) fn idle(&self) -> Idle {
         Idle { now_ms: self.options.clock.now_ms(), after: self.options.series_idle }
     }
 
-    /// Batches of one tenant follow each other.
+    /// Records the changes that these batches made. Batches of one tenant must be adjacent.
     pub(crate) fn note_changes(&self, batches: &[Arc<ShardBatch>]) {
         batches.iter().for_each(|batch| self.known_windows.note(batch));
         for same in batches.chunk_by(|a, b| a.tenant == b.tenant) {
@@ -254,7 +259,7 @@ impl Store {
         }
     }
 
-    /// Removes idle series from memory, and counts live ones. Waits for a flush.
+    /// Evicts idle series from memory and updates the gauges. Waits for a running flush.
     pub(crate) fn sweep(&self) {
         let _no_flush = self.next_segment.lock();
         let idle = self.idle();
@@ -272,19 +277,19 @@ impl Store {
         self.count_series();
     }
 
-    /// Series came or went otherwise than by an append.
+    /// Recomputes the series gauge, after series were added or removed other than by an append.
     pub(crate) fn count_series(&self) {
         let series: u64 = self.shards.read().values().map(|shard| shard.index.read().len()).sum();
         self.metrics.series.set(gauge(series));
     }
 
-    /// Counts what came into memory from the log.
+    /// Accounts for the head growth that an append or a replayed record caused.
     pub(crate) fn count_replay(&self, appended: &Appended) {
         self.change_head_samples(appended.grown);
         self.change_head_bytes(appended.grown_bytes);
     }
 
-    /// Samples left memory, and so many bytes of it are free.
+    /// Accounts for samples and bytes that left the head.
     pub(crate) fn forget_head(&self, samples: i64, bytes: i64) {
         self.change_head_samples(-samples);
         self.change_head_bytes(-bytes);
@@ -300,7 +305,7 @@ impl Store {
         self.metrics.head_bytes.set(before + by);
     }
 
-    /// Asks for a flush if memory or the log reached its bound.
+    /// Requests a flush if the head or the WAL has reached its limit.
     pub(crate) fn request_flush_if_due(&self) {
         let due = self.is_head_full() || self.wal().bytes() >= self.options.flush_wal_bytes_max;
         if due {

@@ -1,14 +1,14 @@
-//! Samples of a shard for an archive: as rows that stand alone, of a window or of a day.
+//! Archive format of a shard's samples: the self-contained rows of one window or one day.
 //!
-//! Rows have keys, and the archive finds them by these:
+//! The archive looks rows up by their keys:
 //!
 //! | key | value |
 //! |---|---|
 //! | `n`, number (4, big-endian) | up to 1,024 series in the order of segments: length and name of the tenant (0: as the series before), length and encoded labels, sum of the hashes of its samples (8) |
-//! | `k`, number (4, big-endian) | what is kept of the day's series: an export (`exported.rs`) |
+//! | `k`, number (4, big-endian) | the downsampled data of the day's series: an export (`export_format.rs`) |
 //! | `p`, series and part of the last chunk, as in `data` | a page of samples (`page.rs`), its times relative to the beginning of the span |
 //!
-//! Equal samples give equal rows `n` and `p`, on all replicas. Which segments they came from does not matter.
+//! Equal samples give equal `n` and `p` rows on all replicas, regardless of the segments that held them.
 
 mod union;
 
@@ -32,24 +32,24 @@ use crate::segments::writer::{Samples, push_samples};
 use crate::wire::Reader;
 use union::{Union, UnionSeries, is_selected, key_of};
 
-/// Series of one row of names.
+/// The number of series in one row of names.
 const NAMES_TOGETHER: usize = if cfg!(test) { 3 } else { 1024 };
 /// The first byte of the key of a row of downsampled data.
 const KEPT: u8 = b'k';
 
-/// What kind of row an archive has.
+/// The kind of a row in an archived object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArchivedRow {
     /// Names of series.
     Names,
-    /// What is kept of a day.
+    /// Downsampled data of a day.
     Kept,
-    /// Samples.
+    /// A page of raw samples.
     Page,
 }
 
 impl ArchivedRow {
-    /// By its key. `None` if there is no such kind.
+    /// Determines the kind of a row from its key. Returns `None` for an unknown kind.
     pub fn of(key: &[u8]) -> Option<Self> {
         match *key.first()? {
             NAMES => Some(Self::Names),
@@ -60,12 +60,12 @@ impl ArchivedRow {
     }
 }
 
-/// What rows were made of.
+/// Statistics of the data that was written to an archived object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchivedSpan {
     /// Series with samples.
     pub series: u64,
-    /// Their samples.
+    /// The number of raw samples.
     pub samples: u64,
     /// Series of which some samples exist only as downsampled data.
     pub downsampled_series: u64,
@@ -73,7 +73,7 @@ pub struct ArchivedSpan {
     pub deleted: u64,
 }
 
-/// Numbers the rows of a kind.
+/// Generates consecutive keys for the rows of one kind.
 #[derive(Default)]
 struct Numbered {
     next: u32,
@@ -92,11 +92,13 @@ fn page_key(page: &FinishedPage) -> Vec<u8> {
 }
 
 impl<'a> ShardSnapshot<'a> {
-    /// Gives the rows of a new object to `put`: the union of this node's samples of a 2 h window or a day, and of the objects that it
-    /// replaces. That of a day has its downsampled data, too.
+    /// Passes the rows of a new object to `put`. The object is the union of this node's samples of a 2 h
+    /// window or a day, and of the objects that it replaces. The object of a day also has its downsampled
+    /// data.
     ///
     /// # Errors
-    /// `Invalid` if no window or day begins and ends there, or if an object is damaged; `Corrupt` if stored data is; those of `put`.
+    /// `Invalid` if the range is not a window or a day, or if an object is corrupt; `Corrupt` if stored data is
+    /// corrupt; the errors of `put`.
     pub fn archive(
         &self,
         (start, end): (TimestampMs, TimestampMs),
@@ -168,10 +170,10 @@ impl<'a> ShardSnapshot<'a> {
         Ok(archived)
     }
 
-    /// Whether this node has samples of a time range that the objects lack.
+    /// Whether this node has samples in a time range that the objects lack.
     ///
     /// # Errors
-    /// `Invalid` if an object is damaged; `Corrupt` if stored data is.
+    /// `Invalid` if an object is corrupt; `Corrupt` if stored data is corrupt.
     pub fn adds_to(
         &self,
         (start, end): (TimestampMs, TimestampMs),
@@ -187,8 +189,8 @@ impl<'a> ShardSnapshot<'a> {
         Ok(false)
     }
 
-    /// Whether each raw series here has exactly the samples that an object has of it. `names`: the object's rows of that kind. This needs
-    /// no samples from the archive, but `false` does not mean that the archive lacks any.
+    /// Whether each local raw series has exactly the same samples as in an object, given the object's rows of
+    /// `names`. This needs no samples from the archive, but `false` does not mean that the archive lacks any.
     ///
     /// # Errors
     /// As with [`ShardSnapshot::adds_to`].
@@ -210,7 +212,8 @@ impl<'a> ShardSnapshot<'a> {
         Ok(true)
     }
 
-    /// Gives each series to `each` that has raw samples in `range` (milliseconds), here or in the objects.
+    /// Calls `each` for every series that has raw samples in `range` (milliseconds), locally or in the
+    /// objects.
     ///
     /// # Errors
     /// As with [`ShardSnapshot::adds_to`]; those of `each`.
@@ -229,7 +232,8 @@ impl<'a> ShardSnapshot<'a> {
         Ok(())
     }
 
-    /// Also returns the series for which this node stores the tier of five minutes.
+    /// Opens a cursor over the union of local and archived samples. Also returns the series for which this
+    /// node stores the five-minute tier.
     fn union<'o>(
         &self,
         range: RangeInclusive<i64>,
@@ -255,7 +259,7 @@ impl<'a> ShardSnapshot<'a> {
     }
 }
 
-/// The window with which a span of time begins.
+/// Returns the first window and the span of a time range, which must be a whole window or day.
 pub(crate) fn span_of(start: TimestampMs, end: TimestampMs) -> Result<(Window, Span), StorageError> {
     let window = Window::of(start.0).filter(|window| window.start() == start.0);
     let of_length = |span: &Span| end.0.checked_sub(start.0) == Some(span.ms());
@@ -281,7 +285,7 @@ impl ArchivedName {
     }
 }
 
-/// Reads samples back, series by series, in the order in which they were archived.
+/// Reads archived samples series by series, in the order in which they were archived.
 pub(crate) struct ArchivedSeries<'r> {
     names: Vec<ArchivedName>,
     next: usize,
@@ -289,12 +293,12 @@ pub(crate) struct ArchivedSeries<'r> {
     page: Page,
     /// The next chunk of the page.
     at: usize,
-    /// Whether that one is of the same series as the chunk before.
+    /// Whether the next chunk continues the series of the previous chunk.
     continues: bool,
 }
 
 impl<'r> ArchivedSeries<'r> {
-    /// `names` and `pages`: all rows of their kind, by their keys.
+    /// Creates a reader. `names` and `pages` are all rows of their kind, in key order.
     pub(crate) fn new(
         start: TimestampMs,
         names: &[Vec<u8>],
@@ -309,7 +313,7 @@ impl<'r> ArchivedSeries<'r> {
         &self.names
     }
 
-    /// The next series, by its place among [`ArchivedSeries::names`].
+    /// Reads the next series into `columns`, and returns its index in [`ArchivedSeries::names`].
     pub(crate) fn read(&mut self, columns: &mut SeriesColumns) -> Result<Option<usize>, StorageError> {
         columns.clear_samples();
         loop {
@@ -372,11 +376,11 @@ fn damaged(what: &str) -> StorageError {
     StorageError::Invalid { reason: format!("the archived object is damaged: cannot read {what}") }
 }
 
-/// Reads all samples of an archived object, and compares them with the hashes of its series. `names` and `pages`: all rows of their kind, by
-/// their keys. Returns how many series and samples there are.
+/// Reads all samples of an archived object and compares them with the hashes of its series. `names` and
+/// `pages` are all rows of their kind, in key order. Returns the number of series and samples.
 ///
 /// # Errors
-/// `Invalid` names what is damaged; those of `pages`.
+/// `Invalid` describes the corruption; the errors of `pages`.
 pub fn check_archived(
     start: TimestampMs,
     names: &[Vec<u8>],
@@ -391,10 +395,10 @@ pub fn check_archived(
     Ok((series, samples))
 }
 
-/// Whether rows of an object name a series of one of the selections.
+/// Whether the rows of an object contain a series that one of the selections matches.
 ///
 /// # Errors
-/// `Invalid` if a row is damaged.
+/// `Invalid` if a row is corrupt.
 pub fn has_selected_series(
     rows: &[(Vec<u8>, Vec<u8>)],
     selections: &[Selection],

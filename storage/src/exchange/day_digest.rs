@@ -1,8 +1,9 @@
 //! Digests of whole days, by which replicas compare downsampled data.
 //!
-//! Replicas downsample at different moments, and one may have folded late samples in that another had from the start. So they cannot compare
-//! what they store. They compare the values that every tier preserves: for each series and quarter of a day, the number of samples and the times of the
-//! first and the last one. Series that are raw on both sides are also compared sample by sample.
+//! Replicas downsample at different times, and one may have merged in late samples that another had from the
+//! start. So they cannot compare their stored bytes. They compare the values that every tier preserves: for
+//! each series and six-hour period, the number of samples and the timestamps of the first and the last one.
+//! Series that are raw on both sides are also compared sample by sample.
 
 use std::collections::HashSet;
 
@@ -72,7 +73,8 @@ fn counts_hash(hash: SeriesHash, times: &[i64], left_out: &LeftOut) -> u64 {
     sum
 }
 
-/// A number that changes with everything that a read of the day sees. `None` while it has samples in memory.
+/// A number that changes with everything that a read of the day sees. `None` while the day has samples in
+/// memory.
 fn version(shard: &Shard, day: Scope) -> Option<u64> {
     let head = shard.head.lock();
     let of_day = || head.segments.iter().filter(|segment| Scope::of(Span::Day, segment) == day);

@@ -1,9 +1,9 @@
-//! Digests: two replicas compare them to find where their samples differ.
+//! Window digests, which two replicas compare to find where their samples differ.
 //!
-//! A digest covers one shard and window. It has 256 buckets of series, and each is the wrapping sum of one hash
-//! per sample, over its fingerprint, its time and the bits of its value (for a native histogram: a hash of its
-//! bytes). It covers the merged and visible samples from memory and disk, so it does not depend on order, chunks,
-//! codec, flushes or merges. The sum detects accidents, not attacks.
+//! A digest covers one shard and window. It has 256 buckets of series. Each bucket is the wrapping sum of one
+//! hash per sample, over its fingerprint, its timestamp and the bits of its value (for a native histogram, a
+//! hash of its bytes). The digest covers the merged, visible samples from memory and disk, so it does not
+//! depend on order, chunks, codec, flushes or compactions. The sum detects accidents, not attacks.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub(crate) fn digest(
     if range.is_empty() {
         return Ok(digests);
     }
-    // All of the window is read, whatever the caller wants to know.
+    // If the whole window is read as one slice, its hash is cached as a by-product.
     let reading =
         (slices == 1 && until.0 >= window.end()).then(|| store.known_windows.begin(shard.id, window));
     let slice_of = |timestamp: i64| {
@@ -77,7 +77,7 @@ pub(crate) fn scan_all(
     Ok(Scan::new(store, shard, series, range, Blocks::ReadOnce).without_labels())
 }
 
-/// Gives the time and the hash of each sample.
+/// Calls `each` with the timestamp and the hash of every sample.
 fn each_hash(fingerprint: Fingerprint, columns: &SeriesColumns, mut each: impl FnMut(i64, u64)) {
     let hash = SeriesHash::of(fingerprint);
     for (timestamp, value) in columns.timestamps.iter().zip(&columns.values) {

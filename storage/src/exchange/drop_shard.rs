@@ -1,19 +1,19 @@
 //! Drops shards: deletes a node's copies once other nodes own them.
 //!
-//! 1. One flush for all of these shards: the log before it, with everything that was appended to them, is not
-//!    replayed any more.
+//! 1. One flush covers all of these shards, so the WAL before it, with everything that was appended to them,
+//!    is never replayed.
 //! 2. One synced write removes the rows of segments and tombstones from `meta`, those of series and days from
-//!    `index`, those of exemplars and metadata from `notes`, and records that no series is in memory.
-//! 3. In memory, the shard is empty; files are removed as after a merge (`merge.rs`).
+//!    `index`, and those of exemplars and metadata from `notes`. It also records that no series is in memory.
+//! 3. The shard is cleared in memory, and files are removed as after a compaction (`compaction.rs`).
 //!
-//! A crash before 2 leaves everything, and the caller asks again; a crash after 2 leaves nothing. The shard's
-//! ordinals are not used again: log records with these ordinals find no series, so they restore nothing. Samples
-//! that are appended meanwhile may stay or go; the fence above the engine keeps out writers of a shard that this
-//! node does not own.
+//! A crash before step 2 leaves everything, and the caller retries; a crash after step 2 leaves nothing. The
+//! shard's ordinals are not reused, so WAL records with these ordinals find no series and restore nothing.
+//! Samples that are appended meanwhile may or may not survive; the epoch check above the engine keeps out
+//! writers of a shard that this node does not own.
 //!
-//! Tables hold segments of many shards. If a dropped shard was a large part of a table, the next merges rewrite
-//! the table without it. Other space is freed when its window or day is merged anyway, or with retention. The
-//! same holds for shards that were dropped before a restart.
+//! Table files hold segments of many shards. If a dropped shard was a large part of a table, the next
+//! compactions rewrite the table without it. Other space is freed when its window or day is compacted anyway,
+//! or by retention. The same holds for shards that were dropped before a restart.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(crate) fn drop_shards(store: &Store, ids: &[ShardId]) -> Result<(), StorageE
     live::sweep(store)
 }
 
-/// To be called after a flush, while the caller still holds its lock.
+/// Drops one shard. Call this after a flush, while still holding the flush's lock.
 fn drop_shard(store: &Store, shard: &Shard) -> Result<(), StorageError> {
     let id = shard.id;
     let (segments, tombstones) = shard.segments_and_tombstones();
@@ -73,7 +73,7 @@ fn drop_shard(store: &Store, shard: &Shard) -> Result<(), StorageError> {
     store.quarantine.lock().retain(|(shard, _)| *shard != id);
     store.disk_segments.fetch_sub(segments.len() as u64, Ordering::Relaxed);
     merge::free_space_of(store, &segments);
-    // Only this list and the shard's refer to the segments, except for reads.
+    // Apart from reads, only these lists and the cleared shard's lists still refer to the segments.
     drop((segments, kept));
     let kept = Arc::unwrap_or_clone(cleared.kept).into_iter().map(|kept| kept.segment);
     store.graveyard.lock().extend(Arc::unwrap_or_clone(cleared.segments).into_iter().chain(kept));

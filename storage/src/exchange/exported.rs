@@ -2,7 +2,7 @@
 //!
 //! | field | bytes | content |
 //! |---|---|---|
-//! | kind | 1 | `s`: samples, an [`ExportChunk`]; `k`: the same with kept samples; `n`: exemplars and metadata, [`ExportedNotes`] |
+//! | kind | 1 | `s`: samples, an [`ExportChunk`]; `k`: the same with downsampled data; `n`: exemplars and metadata, [`ExportedAuxiliary`] |
 //! | size | 4 | of the payload, unpacked, at most 2^22 |
 //! | payload | n | an LZ4 block |
 //! | checksum | 4 | CRC-32C of all before |
@@ -17,8 +17,8 @@
 //! | per series | varint + n, varint + n | length and name of the tenant, 0: as the series before; length and encoded labels |
 //! | floats | varint, zigzag varints, 8 each | how many; times, each as difference to the one before, the first to the window; bits |
 //! | histograms | varint, zigzag varints, n | the same, with the histograms' bytes one after the other |
-//! | kept samples, in `k` only | varint | how many chunks |
-//! | per chunk | 1, varint, zigzag varints, varint + n | kind; times as above; length and bytes |
+//! | downsampled data, in `k` only | varint | how many chunks |
+//! | per chunk | 1, varint, zigzag varints, varint + n | tier; times as above; length and bytes |
 //!
 //! Payload of `n`:
 //!
@@ -45,10 +45,10 @@ use crate::segments::kept::Kind;
 use crate::segments::tiers::KeptChunk;
 use crate::wire::Reader;
 
-/// Most bytes of a chunk as bytes, if not more than [`EXPORT_CHUNK_BYTES_MAX`] were asked for.
+/// Maximum size of an encoded chunk, if the requested size was at most [`EXPORT_CHUNK_BYTES_MAX`].
 pub const EXPORT_BYTES_MAX: usize = 1 << 20;
-/// Most bytes to ask an export for where its chunks become bytes: the largest histogram and the longest usual label
-/// set have room beside it.
+/// Maximum chunk size to request from an export whose chunks are encoded. It leaves space for the largest
+/// histogram and the longest usual label set.
 pub const EXPORT_CHUNK_BYTES_MAX: usize = 512 << 10;
 /// Largest payload, unpacked.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
@@ -59,7 +59,7 @@ const KIND_NOTES: u8 = b'n';
 const FRAME_BYTES: usize = 9;
 
 impl ExportChunk {
-    /// As bytes that [`ExportChunk::from_bytes`] reads, on any node.
+    /// Encodes the chunk for [`ExportChunk::from_bytes`] on any node.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut payload = Vec::new();
         payload.extend_from_slice(&self.shard.0.to_le_bytes());
@@ -89,14 +89,14 @@ impl ExportChunk {
                 payload.extend_from_slice(bytes);
             }
         }
-        // Nodes of earlier versions know only the first.
+        // Nodes of earlier versions know only `KIND_SAMPLES`.
         pack(if has_kept { KIND_KEPT } else { KIND_SAMPLES }, &payload)
     }
 
-    /// Reads a chunk that came as bytes. Whether its samples fit its window, the importer checks.
+    /// Decodes a chunk. The importer checks whether its samples lie in its window.
     ///
     /// # Errors
-    /// `Invalid` if the bytes are damaged, or more than a chunk has.
+    /// `Invalid` if the bytes are corrupt or exceed the size limit.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, StorageError> {
         let kind = if bytes.first() == Some(&KIND_KEPT) { KIND_KEPT } else { KIND_SAMPLES };
         let payload = unpack(kind, bytes)?;
@@ -106,7 +106,7 @@ impl ExportChunk {
 }
 
 impl ExportedNotes {
-    /// As bytes that [`ExportedNotes::from_bytes`] reads, on any node.
+    /// Encodes the exemplars and metadata for [`ExportedAuxiliary::from_bytes`] on any node.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut payload = Vec::new();
         payload.extend_from_slice(&self.shard.0.to_le_bytes());
@@ -124,7 +124,7 @@ impl ExportedNotes {
         pack(KIND_NOTES, &payload)
     }
 
-    /// Reads notes that came as bytes.
+    /// Decodes exported exemplars and metadata.
     ///
     /// # Errors
     /// As [`ExportChunk::from_bytes`].
@@ -330,7 +330,7 @@ mod tests {
         })
     }
 
-    /// Everything of a chunk that must survive, floats and histograms by their bits.
+    /// Formats all content of a chunk that must round-trip, with floats and histograms as bits.
     fn bits(chunk: &ExportChunk) -> String {
         let mut all = format!("{} {} {:?}", chunk.shard, chunk.window_start, chunk.next);
         for ExportedSeries { tenant, columns, kept } in &chunk.series {
@@ -392,7 +392,7 @@ mod tests {
 
     #[test]
     fn bytes_are_pinned() {
-        // Nodes of different versions give shards to each other.
+        // Nodes of different versions transfer shards to each other.
         let next = ExportCursor::from_bytes(&[1; ExportCursor::BYTES]).expect("as long as it must be");
         let columns = SeriesColumns::floats(labels("up"), vec![7_200_005, 7_200_006], vec![1.0, 2.0]);
         let tenant = TenantId::new("t").expect("valid");

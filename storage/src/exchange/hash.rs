@@ -1,4 +1,4 @@
-//! The hash of a sample, of which replicas compare sums. Part of the protocol between them.
+//! The sample hash whose sums replicas compare. It is part of the protocol between replicas.
 
 use saturn_model::{Fingerprint, Histogram};
 
@@ -18,13 +18,14 @@ impl SeriesHash {
     }
 }
 
-/// The bucket of a series in a digest. The fingerprint's highest byte: the lowest ones chose the shard.
+/// The digest bucket of a series: the highest byte of its fingerprint, because the lowest bytes determine the
+/// shard.
 pub(crate) fn bucket_of(fingerprint: Fingerprint) -> usize {
     usize::from(fingerprint.to_bytes()[15])
 }
 
-/// What stands for the bits of a value: the histogram's bytes (`Histogram::append_bytes`), eight by eight, the
-/// last ones filled up with zeros, each mixed into what came before. Starts from the number of bytes.
+/// Hashes a histogram into the equivalent of a float's bits. Starting from the byte count, it mixes in the
+/// histogram's bytes (`Histogram::append_bytes`) eight at a time, padding the last word with zeros.
 pub(crate) fn histogram_bits(histogram: &Histogram) -> u64 {
     let mut bytes = Vec::new();
     histogram.append_bytes(&mut bytes);

@@ -1,18 +1,17 @@
-//! Imports samples from other replicas into new segments, without log and head.
+//! Imports samples from other replicas into new segments, bypassing the WAL and the head.
 //!
-//! Exports of another replica (`snapshot.rs`), or old samples in bulk, become segments at once. The order makes
-//! this safe, as in a flush:
+//! Exports of another replica (`snapshot.rs`), or a backfill, become segments directly. The order of steps
+//! makes this safe, as in a flush:
+//! 1. One synced write permanently reserves the segment number and the ordinals of new series.
+//! 2. One table file per window is written and ingested. The files are durable, but no read sees them yet.
+//! 3. One synced write makes the series rows, day rows and segments live.
+//! 4. The segments are added to the in-memory list.
 //!
-//! 1. One synced write reserves the segment number, and the ordinals of new series, for good.
-//! 2. One table file per window is written and ingested: they are durable, but no read sees them yet.
-//! 3. One synced write makes rows of series, rows of days and segments live.
-//! 4. In memory, the segments join the others.
-//!
-//! A crash before 3 leaves a file that the next start removes; a crash after 3 leaves everything. Importing the
-//! same samples twice changes nothing that a read can see, and merges remove the duplicates. Imported series do
-//! not enter memory: queries find them through the rows of their days. Imported segments are younger than all
-//! tombstones here, so samples that the sender has not deleted would come back. So an import is refused unless
-//! both sides have carried out the same deletions.
+//! A crash before step 3 leaves a file that the next startup removes; a crash after step 3 leaves everything.
+//! Importing the same samples twice changes nothing that a read can see, and compactions remove the
+//! duplicates. Imported series do not enter memory: queries find them through the disk index. Imported
+//! segments are newer than all local tombstones, so samples that the source has not deleted would come back.
+//! An import is therefore rejected unless both sides have applied the same deletions.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -42,38 +41,39 @@ use crate::segments::writer::{LazyTable, Samples, SegmentWriter};
 /// Number of additional ordinals to reserve, because appends take some meanwhile.
 const ORDINALS_SPARE: u32 = 1024;
 
-/// Takes chunks for one shard. See `Engine::importer`.
+/// Imports chunks into one shard. See `Engine::importer`.
 ///
-/// It remembers the series that it has seen, with about 32 bytes each. Use one per shard and transfer.
+/// The importer remembers the series that it has seen, with about 32 bytes each. Use one per shard and
+/// transfer.
 #[derive(Debug)]
 pub struct Importer<'a> {
     store: &'a Store,
     shard: Arc<Shard>,
-    /// The last agreed deletion that the sender has done.
+    /// The number of the last agreed deletion that the source has applied.
     deleted_through: u64,
-    /// Series that are not in memory.
+    /// The ordinals of series that are not in memory.
     ordinals: HashMap<Fingerprint, u32>,
-    /// The further ordinals of series that left memory and came back.
+    /// The additional ordinals of series that left memory and came back.
     aliases: HashMap<Fingerprint, Vec<u32>>,
 }
 
-/// What one call took.
+/// Statistics of one import call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Imported {
-    /// Samples, those that were there before among them.
+    /// Imported samples, including duplicates of existing ones.
     pub samples: u64,
-    /// Segments made: one for each window.
+    /// Created segments: one for each window.
     pub segments: u64,
     /// Series that this shard did not know.
     pub new_series: u64,
 }
 
-/// A series of what came, and its ordinal.
+/// A received series and its ordinal.
 struct Incoming {
     ordinal: u32,
     row: SeriesRow,
     samples: SeriesColumns,
-    /// Of the day that begins with the window.
+    /// The downsampled data of the day that begins with the window.
     kept: Vec<KeptChunk>,
 }
 
@@ -99,12 +99,12 @@ pub(crate) fn importer(
 }
 
 impl Importer<'_> {
-    /// Stores the samples of the chunks. When this returns, they are durable and every read sees them. Blocks, also
-    /// for as long as a flush or merge runs.
+    /// Stores the samples of the chunks. When this returns, they are durable and every read sees them.
+    /// Blocks, also while a flush or compaction runs.
     ///
     /// # Errors
-    /// `Invalid` if a chunk is of another shard or contradicts itself, `DiskFull`, `Failed` if the engine failed;
-    /// `Unavailable` on IO errors: it may be tried again. After an error nothing, or all, is stored.
+    /// `Invalid` if a chunk belongs to another shard or is inconsistent, `DiskFull`, `Failed` if the engine
+    /// failed; `Unavailable` on IO errors, which may be retried. After an error, either all or nothing is stored.
     pub fn ingest(&mut self, chunks: &[ExportChunk]) -> Result<Imported, StorageError> {
         let store = self.store;
         store.wal().check()?;
@@ -116,7 +116,7 @@ impl Importer<'_> {
         let mut next_segment = store.next_segment.lock();
         self.check_deletions()?;
         let number = *next_segment;
-        // One for samples, and those of a merge for what is kept of days.
+        // Reserve one number for the raw samples, and as many as a compaction uses for downsampled data.
         *next_segment += 1 + kept_chunks::NUMBERS;
         let known_before = self.ordinals.len();
         let (mut windows, assigned) = self.with_ordinals(windows, *next_segment)?;
@@ -167,12 +167,12 @@ impl Importer<'_> {
         Ok(Imported { samples, segments, new_series: (self.ordinals.len() - known_before) as u64 })
     }
 
-    /// Takes exemplars and metadata, within this node's limits. When this returns, they are durable and every query
-    /// sees them. Blocks, also for as long as a flush or merge runs.
+    /// Stores exemplars and metadata, within this node's limits. When this returns, they are durable and
+    /// every query sees them. Blocks, also while a flush or compaction runs.
     ///
     /// # Errors
-    /// `Invalid` if they are of another shard, and nothing is stored; `Failed` if the engine failed; `Unavailable` on
-    /// IO errors: it may be tried again.
+    /// `Invalid` if they belong to another shard, and nothing is stored; `Failed` if the engine failed;
+    /// `Unavailable` on IO errors, which may be retried.
     pub fn ingest_notes(&self, chunks: &[ExportedNotes]) -> Result<(), StorageError> {
         let store = self.store;
         store.wal().check()?;
@@ -184,7 +184,7 @@ impl Importer<'_> {
             );
             return Err(StorageError::Invalid { reason });
         }
-        // A flush writes what changed, too.
+        // Exclude flushes, because they also write the changed rows.
         let _no_flush = store.next_segment.lock();
         self.check_deletions()?;
         let (mut dropped, limits) = (Dropped::default(), store.note_limits());
@@ -213,8 +213,9 @@ impl Importer<'_> {
         committed
     }
 
-    /// Stores archived samples of a 2 h window or of a day as one segment. `names` and `pages`: all rows of their kind
-    /// ([`ArchivedRow`](crate::ArchivedRow)), by their keys. When this returns, the samples are durable and every read sees them. Blocks.
+    /// Stores the archived samples of a 2 h window or a day as one segment. `names` and `pages` are all rows
+    /// of their kind ([`ArchivedRow`](crate::ArchivedRow)), in key order. When this returns, the samples are
+    /// durable and every read sees them. Blocks.
     ///
     /// # Errors
     /// As with [`Importer::ingest`]; those of `pages`.
@@ -282,7 +283,8 @@ impl Importer<'_> {
         Ok(Imported { samples, segments: 1, new_series: (self.ordinals.len() - known_before) as u64 })
     }
 
-    /// To be called while no deletion can run.
+    /// Checks that the source and this node have applied the same deletions. Call this while no deletion can
+    /// run.
     fn check_deletions(&self) -> Result<(), StorageError> {
         let (theirs, mine) = (self.deleted_through, self.shard.deleted_through());
         if theirs == mine {
@@ -296,7 +298,7 @@ impl Importer<'_> {
         Err(StorageError::Invalid { reason })
     }
 
-    /// The received series, checked, by window and in the order of segments. They have no ordinals yet.
+    /// Validates the received series and groups them by window, in segment order. They have no ordinals yet.
     fn sort(
         &self,
         chunks: &[ExportChunk],
@@ -341,8 +343,8 @@ impl Importer<'_> {
         Ok(windows)
     }
 
-    /// Gives each series its ordinal: the one that it has in memory or had before, or a new one. New ordinals are
-    /// reserved durably before anything uses them, because they must never be used again.
+    /// Assigns each series its ordinal: the one that it has in memory or had before, or a new one. New
+    /// ordinals are reserved durably before anything uses them, because they must never be reused.
     #[expect(clippy::type_complexity, reason = "the series by window, and the new ones")]
     fn with_ordinals(
         &self,
@@ -371,8 +373,9 @@ impl Importer<'_> {
         for (ordinal, new) in (first..).zip(assigned.values_mut()) {
             *new = ordinal;
         }
-        // Appends may have brought one of them to memory meanwhile; both ordinals are of the same series then.
-        // What is looked up in memory last was there before the ordinals were taken, and lies below them.
+        // Appends may have loaded one of these series into memory meanwhile; it then has two ordinals. A
+        // series that only the final in-memory lookup finds existed before the new ordinals were reserved, so
+        // its ordinal is lower.
         let ordinal_of = |fingerprint| {
             let given = assigned.get(&fingerprint).or_else(|| self.ordinals.get(&fingerprint)).copied();
             given.or_else(|| self.shard.ordinal_of(fingerprint))
@@ -415,8 +418,8 @@ impl Importer<'_> {
         }
     }
 
-    /// The union of the received downsampled data of a day and this node's, for the series to which that adds something. Also returns the
-    /// series whose earlier data it replaces.
+    /// Merges the received downsampled data of a day with this node's, for the series to which that adds
+    /// samples. Also returns the series whose earlier data it replaces.
     fn with_own_downsampled(
         &self,
         day: Window,
@@ -462,7 +465,7 @@ fn invalid(reason: String) -> StorageError {
     StorageError::Invalid { reason }
 }
 
-/// Whether times ascend and lie in the range, and columns are as long as each other.
+/// Whether timestamps ascend and lie in the range, and the columns have equal lengths.
 fn fits(columns: &SeriesColumns, range: Range<i64>) -> bool {
     let histograms = &columns.histograms;
     columns.timestamps.len() == columns.values.len()

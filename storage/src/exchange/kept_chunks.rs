@@ -43,7 +43,8 @@ impl<'a> ThinnedDay<'a> {
         ordinals.find(|ordinal| self.day.ordinals.contains(*ordinal))
     }
 
-    /// The downsampled data of a series, without deleted periods. To be called with ascending series.
+    /// Reads the downsampled data of a series, without deleted periods. Series must be read in ascending
+    /// order.
     pub(crate) fn read(&mut self, key: &SeriesKey, ordinal: u32) -> Result<Downsampled, StorageError> {
         let mut parts = Vec::new();
         for (kept, reader) in
@@ -66,7 +67,7 @@ pub(crate) fn damaged(store: &Store, shard: ShardId) -> StorageError {
     store.rocks.inconsistent(format!("downsampled data of shard {shard} is damaged"))
 }
 
-/// Whether chunks are of the day that begins with this window.
+/// Whether all chunks are valid and lie in the day that begins with this window.
 pub(crate) fn fit(chunks: &[KeptChunk], window: Window) -> bool {
     let day = window.start()..window.start() + Span::Day.ms();
     Span::Day.first_window(window) == window
@@ -78,7 +79,7 @@ pub(crate) fn fit(chunks: &[KeptChunk], window: Window) -> bool {
         })
 }
 
-/// Segments that an import has written, with their files.
+/// Segments that an import or a compaction has written, with their files.
 #[derive(Default)]
 pub(crate) struct Written {
     pub(crate) segments: Vec<Arc<Segment>>,
@@ -96,7 +97,7 @@ pub(crate) struct KeptSeries {
 /// How many segment numbers [`write`] uses.
 pub(crate) const NUMBERS: u64 = 1 + Kind::ALL.len() as u64;
 
-/// Writes what is kept of a day. `number` and the next ones are those of a merge.
+/// Writes the downsampled data of a day. It uses `number` and the following numbers as a compaction would.
 pub(crate) fn write(
     store: &Store,
     shard: &Shard,

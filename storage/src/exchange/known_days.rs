@@ -1,4 +1,4 @@
-//! Cached digests of days, and the results of comparing days with the archive and with the replicas.
+//! Caches of day digests, and of the results of comparing days with the archive and with the replicas.
 
 use std::collections::HashMap;
 
@@ -10,16 +10,16 @@ use crate::segments::keys::Scope;
 /// A digest of one day of a shard. Part of the protocol between replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DayDigest {
-    /// Of the counts and times of all series.
+    /// Hash of the sample counts and timestamps of all series.
     pub counts: u64,
-    /// Of which series are downsampled.
+    /// Hash of the set of downsampled series.
     pub downsampled: u64,
-    /// Of the samples of all other series.
+    /// Hash of the samples of all other series.
     pub raw: u64,
 }
 
 impl DayDigest {
-    /// Whether two replicas have the same samples, as far as they can tell.
+    /// Whether two replicas have the same samples, as far as the digests show.
     pub fn matches(&self, other: &Self) -> bool {
         self.counts == other.counts && (self.downsampled != other.downsampled || self.raw == other.raw)
     }

@@ -1,7 +1,7 @@
-//! Hashes of windows of which no sample has come or gone since they were read. If two replicas have the same, they need not read these
-//! windows to know that their samples are the same.
+//! Cache of the hashes of windows that have not changed since they were read. Two replicas with equal hashes
+//! know that their samples are equal without reading these windows.
 //!
-//! Whoever compares replicas reads whole windows anyway ([`digest`](super::digest)), and leaves the hashes here.
+//! Replica comparison reads whole windows anyway ([`digest`](super::digest)), and stores the hashes here.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -11,13 +11,13 @@ use saturn_model::{ShardBatch, ShardId};
 
 use crate::segments::keys::Window;
 
-/// Only the latest windows are known if there are more.
+/// Maximum number of cached windows. The oldest windows are evicted first.
 const WINDOWS_MAX: usize = 100_000;
 
-/// See the module's description.
+/// The cached hashes of all shards' windows. Any write to a window invalidates its hash.
 #[derive(Debug)]
 pub(crate) struct KnownWindows {
-    /// All of them end before this time: most samples are later, and need no look at the windows.
+    /// All cached windows end before this time. Most samples are later, so they skip the lookup.
     end: AtomicI64,
     state: Mutex<State>,
 }
@@ -30,12 +30,12 @@ struct State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Known {
-    /// This read will tell, if nothing changes meanwhile.
+    /// The read with this number will supply the hash, unless the window changes meanwhile.
     Reading(u64),
     Hash(u64),
 }
 
-/// A read of a window from its begin to its end.
+/// Token for a read of a whole window that is in progress.
 #[derive(Debug)]
 pub(crate) struct Reading {
     key: (Window, ShardId),
@@ -49,7 +49,7 @@ impl Default for KnownWindows {
 }
 
 impl KnownWindows {
-    /// To be called before the window is read.
+    /// Registers a read. Call this before reading the window.
     pub(crate) fn begin(&self, shard: ShardId, window: Window) -> Reading {
         let mut state = self.state.lock();
         state.reads += 1;
@@ -58,12 +58,13 @@ impl KnownWindows {
         if state.windows.len() > WINDOWS_MAX {
             state.windows.pop_first();
         }
-        // Whoever adds a sample after the read has seen the shard sees this: the shard's lock is between them.
+        // An append that follows the read's view of the shard sees this update, because the shard's lock
+        // orders them.
         self.end.fetch_max(window.end(), Ordering::Relaxed);
         reading
     }
 
-    /// What the read has found.
+    /// Stores the hash that a read computed, unless the window changed meanwhile.
     pub(crate) fn end(&self, reading: &Reading, hash: u64) {
         if let Some(known) = self.state.lock().windows.get_mut(&reading.key)
             && *known == Known::Reading(reading.number)
@@ -72,7 +73,8 @@ impl KnownWindows {
         }
     }
 
-    /// Samples were added. To be called once reads see them, and before anybody is told that they are stored.
+    /// Invalidates the windows that a batch wrote to. Call this after reads see the samples and before they
+    /// are acknowledged.
     pub(crate) fn note(&self, batch: &ShardBatch) {
         let end = self.end.load(Ordering::Relaxed);
         let times = batch.timestamps.iter().chain(&batch.histograms.timestamps);
@@ -89,18 +91,18 @@ impl KnownWindows {
         }
     }
 
-    /// Samples of a window have come otherwise.
+    /// Invalidates a window that received samples other than by an append.
     pub(crate) fn forget(&self, shard: ShardId, window: Window) {
         self.state.lock().windows.remove(&(window, shard));
     }
 
-    /// Any samples have come or gone.
+    /// Invalidates all windows.
     pub(crate) fn forget_all(&self) {
         self.state.lock().windows.clear();
     }
 
-    /// The hashes of the shard's windows from the one with this time on, as long as they are known, and at most to the one with the
-    /// other time.
+    /// The hashes of the shard's consecutive windows from the one containing `from_ms` to the one containing
+    /// `to_ms`. Stops at the first window without a cached hash.
     pub(crate) fn hashes(&self, shard: ShardId, (from_ms, to_ms): (i64, i64)) -> Vec<u64> {
         let Some((first, last)) = Window::of(from_ms).zip(Window::of(to_ms)) else { return Vec::new() };
         let state = self.state.lock();

@@ -1,13 +1,13 @@
-//! A snapshot of a shard, exported in pieces for a new replica or for repair.
+//! Shard snapshots, which are exported in chunks for a new replica or for repair.
 //!
-//! A [`ShardSnapshot`] has the list of live segments (whose files then stay), a copy of the samples in memory,
-//! and the rows of series at that time. So flushes, merges, deletions and retention do not change it. It is
-//! exported window by window, and within a window series by series in the order of segments, in [`ExportChunk`]s
-//! of limited size. Each chunk says where the next one begins: after an interruption, the export continues there,
-//! with a new snapshot if necessary. Later chunks do not have samples that were stored before that place in the
-//! meantime; they reach the receiver as normal writes.
+//! A [`ShardSnapshot`] holds the list of live segments (whose files then stay), a copy of the in-memory
+//! samples, and the series rows at that time. So flushes, compactions, deletions and retention do not change
+//! it. It is exported window by window, and within a window series by series in segment order, in
+//! [`ExportChunk`]s of limited size. Each chunk says where the next one begins: after an interruption, the
+//! export continues there, with a new snapshot if necessary. Later chunks lack samples that were stored
+//! before that position in the meantime; those reach the receiver as normal writes.
 //!
-//! As in any read, deleted samples are left out and duplicates are merged.
+//! As in any read, deleted samples are omitted and duplicates are merged.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::RangeInclusive;
@@ -29,7 +29,7 @@ use crate::wire::Reader;
 /// Bytes of one float sample in columns.
 const SAMPLE_BYTES: usize = 16;
 
-/// One shard at one moment. See `Engine::snapshot`.
+/// A point-in-time view of one shard. See `Engine::snapshot`.
 pub struct ShardSnapshot<'a> {
     store: &'a Store,
     pub(super) shard: ShardId,
@@ -39,31 +39,31 @@ pub struct ShardSnapshot<'a> {
     head: HeadCopy,
     rows: RowsThen<'a>,
     log: LogPosition,
-    /// By window: the series that have samples in memory there.
+    /// For each window, the series that have in-memory samples in it.
     in_memory: BTreeMap<Window, Vec<(SeriesKey, u32)>>,
 }
 
-/// A place in the write-ahead log. Later places are larger, also after the engine was closed and opened, killed, or has
-/// gone on in a new file: segments are numbered on, and no number is given twice.
+/// A position in the write-ahead log. Positions always increase, even across a restart, a kill or a new WAL
+/// file, because file numbers are consecutive and never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
-    /// Number of a file of the log.
+    /// The number of the WAL file.
     pub log_file: u64,
-    /// Bytes of it.
+    /// The byte offset in that file.
     pub offset: u64,
 }
 
-/// What of a shard is given out.
+/// The part of a shard to export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExportScope {
-    /// All of it.
+    /// The whole shard.
     Shard,
-    /// The 2 h window that begins there.
+    /// The 2 h window that begins at this time.
     Window(TimestampMs),
 }
 
-/// The place where an export continues: with the samples of this series from this time on, and all series after
-/// it.
+/// The position at which an export continues: the samples of this series from this timestamp on, and all
+/// later series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ExportCursor {
     window: Window,
@@ -74,11 +74,12 @@ pub struct ExportCursor {
 /// A series' samples in one window, or a part of them.
 #[derive(Clone, Debug)]
 pub struct ExportedSeries {
-    /// Whose it is.
+    /// The tenant that owns the series.
     pub tenant: TenantId,
     /// Labels and samples, times ascending.
     pub columns: SeriesColumns,
-    /// What is kept of the whole day, if nothing else is left. It comes with the day's first window.
+    /// The downsampled data of the whole day, if its raw samples are gone. It comes with the day's first
+    /// window.
     pub kept: Vec<KeptChunk>,
 }
 
@@ -89,7 +90,7 @@ pub struct ExportChunk {
     pub shard: ShardId,
     /// First millisecond of the window.
     pub window_start: TimestampMs,
-    /// In the order of segments.
+    /// The series, in segment order.
     pub series: Vec<ExportedSeries>,
     /// Where the next chunk begins.
     pub next: ExportCursor,
@@ -99,13 +100,13 @@ impl ExportCursor {
     /// Length of [`ExportCursor::to_bytes`].
     pub const BYTES: usize = 4 + SeriesKey::BYTES + 8;
 
-    /// The place where a 2 h window begins; `None` if none begins there.
+    /// The cursor at the start of a 2 h window. Returns `None` if no window begins at that time.
     pub fn at(window_start: TimestampMs) -> Option<Self> {
         let window = Window::of(window_start.0).filter(|window| window.start() == window_start.0)?;
         Some(Self { window, series: SeriesKey([0; SeriesKey::BYTES]), from_ms: i64::MIN })
     }
 
-    /// As bytes that [`ExportCursor::from_bytes`] reads, on any node.
+    /// Encodes the cursor for [`ExportCursor::from_bytes`] on any node.
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         bytes[..4].copy_from_slice(&self.window.0.to_be_bytes());
@@ -114,7 +115,7 @@ impl ExportCursor {
         bytes
     }
 
-    /// `None` if it is no cursor.
+    /// Decodes a cursor. Returns `None` if the bytes are invalid.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let window = Window(reader.array().map(u32::from_be_bytes)?);
@@ -128,7 +129,8 @@ impl ExportCursor {
 pub(crate) fn snapshot(store: &Store, shard: ShardId) -> ShardSnapshot<'_> {
     // All changes of segments or rows hold this lock.
     let _unchanged = store.next_segment.lock();
-    // This comes before the copy of the head: everything in the log by now is in that copy, or flushed.
+    // Read the position before copying the head, so that everything in the WAL up to it is in the copy or
+    // flushed.
     let log = store.wal().durable_position();
     let (head, segments, tombstones) = match store.known_shard(shard) {
         Some(known) => known.copy(),
@@ -140,7 +142,7 @@ pub(crate) fn snapshot(store: &Store, shard: ShardId) -> ShardSnapshot<'_> {
     ShardSnapshot { store, shard, segments, tombstones, kept, head, rows, log, in_memory }
 }
 
-/// The windows of which these segments may have samples. Of a thinned day it is the first.
+/// The windows in which these segments may have samples. A downsampled day counts as its first window.
 pub(crate) fn windows_on_disk(segments: &[Arc<Segment>]) -> BTreeSet<Window> {
     let mut windows = BTreeSet::new();
     for segment in segments {
@@ -178,17 +180,17 @@ fn windows_of(head: &HeadCopy) -> BTreeMap<Window, Vec<(SeriesKey, u32)>> {
 }
 
 impl<'a> ShardSnapshot<'a> {
-    /// A place in the log: whatever was in the log before it is in the snapshot.
+    /// A WAL position such that everything before it is in the snapshot.
     pub fn log_position(&self) -> LogPosition {
         self.log
     }
 
-    /// First milliseconds of the windows that may have samples, ascending.
+    /// The start times of the windows that may have samples, ascending.
     pub fn windows(&self) -> Vec<TimestampMs> {
         self.windows_from(0)
     }
 
-    /// The same of the samples in memory and in the segments from a number on.
+    /// Like [`ShardSnapshot::windows`], but only for in-memory samples and segments from `first_segment` on.
     pub(crate) fn windows_from(&self, first_segment: u64) -> Vec<TimestampMs> {
         let segments: Vec<_> =
             self.segments.iter().filter(|segment| segment.key.segment >= first_segment).cloned().collect();
@@ -197,11 +199,11 @@ impl<'a> ShardSnapshot<'a> {
         windows.into_iter().map(|window| TimestampMs(window.start())).collect()
     }
 
-    /// Gives the samples of `scope` out, from `from` on if that is given, in chunks of about `chunk_bytes`: 16 bytes
-    /// for each sample, and the labels.
+    /// Exports the samples of `scope`, starting at `from` if given, in chunks of about `chunk_bytes`
+    /// (counting 16 bytes for each sample, plus the labels).
     ///
     /// # Errors
-    /// `Invalid` if no window begins where the scope says. Instead of a chunk, and then nothing follows: `Corrupt`.
+    /// `Invalid` if no window begins where the scope says. The iterator itself may end with `Corrupt`.
     pub fn export(
         &self,
         scope: ExportScope,
@@ -223,7 +225,7 @@ impl<'a> ShardSnapshot<'a> {
         Ok(Export { from, chunk_bytes, ..self.of_windows(windows) })
     }
 
-    /// `windows`: the next one last.
+    /// Creates an export of `windows`, which are in reverse order.
     pub(super) fn of_windows(&self, windows: Vec<TimestampMs>) -> Export<'_, 'a> {
         let times = i64::MIN..=i64::MAX;
         Export { snapshot: self, windows, from: None, times, chunk_bytes: 0, window: None, failed: false }
@@ -240,31 +242,31 @@ impl std::fmt::Debug for ShardSnapshot<'_> {
     }
 }
 
-/// The chunks of an export, one after the other: see [`ShardSnapshot::export`].
+/// Iterator over the chunks of an export: see [`ShardSnapshot::export`].
 pub struct Export<'s, 'a> {
     snapshot: &'s ShardSnapshot<'a>,
-    /// What is to come, the next one last.
+    /// The remaining windows, in reverse order.
     windows: Vec<TimestampMs>,
     from: Option<ExportCursor>,
-    /// Samples of other times are left out.
+    /// Only samples in this time range are exported.
     times: RangeInclusive<i64>,
     chunk_bytes: usize,
-    /// The window that is being given out.
+    /// The window that is being exported.
     window: Option<OpenWindow<'a>>,
     failed: bool,
 }
 
-/// A span of time that is being given out: a window, or a day.
+/// The state of the window or day that is being exported.
 pub(super) struct OpenWindow<'a> {
-    /// The first.
+    /// The first window of the range.
     window: Window,
     range: RangeInclusive<i64>,
-    /// In the order of segments; a series is there once for each of its ordinals.
+    /// The series in segment order, with one entry per ordinal.
     series: Vec<(SeriesKey, u32)>,
     at: usize,
     sources: Vec<(Arc<Segment>, Mask, SegmentReader<'a>)>,
     thinned: Vec<ThinnedDay<'a>>,
-    /// What is left of a series that did not fit into a chunk.
+    /// The remainder of a series that did not fit into the previous chunk.
     rest: Option<(SeriesKey, ExportedSeries)>,
 }
 
@@ -289,7 +291,7 @@ impl Iterator for Export<'_, '_> {
 }
 
 impl<'a> Export<'_, 'a> {
-    /// Leaves out the samples of other times.
+    /// Restricts the export to samples in this time range.
     #[must_use]
     pub fn within(self, times: RangeInclusive<i64>) -> Self {
         Self { times, ..self }
@@ -317,7 +319,8 @@ impl<'a> Export<'_, 'a> {
         self.open_span(window, range_of(window), true)
     }
 
-    /// `with_downsampled`: whether the downsampled data of the day that begins with `window` is given out, too.
+    /// Opens a time range. `with_downsampled` says whether to include the downsampled data of the day that
+    /// begins with `window`.
     pub(super) fn open_span(
         &self,
         window: Window,
@@ -350,7 +353,8 @@ impl<'a> Export<'_, 'a> {
             found.insert(row.ordinal);
             series.push((row.key_in_segments(), row.ordinal));
         })?;
-        // In memory only the labels of series with samples there were copied; others have their rows.
+        // The head copy has only the labels of series with in-memory samples; all other series must have
+        // their rows.
         if let Some(ordinal) = (&ordinals - found).min() {
             let reason = format!("series {ordinal} of shard {} is missing", snapshot.shard);
             return Err(snapshot.store.rocks.inconsistent(reason));
@@ -363,7 +367,7 @@ impl<'a> Export<'_, 'a> {
         Ok(OpenWindow { window, range, series, at: 0, sources, thinned, rest: None })
     }
 
-    /// The next chunk of the window. `None` at its end.
+    /// Builds the next chunk of the window. Returns `None` at the end of the window.
     fn fill(&self, window: &mut OpenWindow<'a>) -> Result<Option<ExportChunk>, StorageError> {
         let mut chunk: Vec<ExportedSeries> = Vec::new();
         let mut next = None;
@@ -470,7 +474,7 @@ fn first_time(columns: &SeriesColumns) -> i64 {
     columns.histograms.timestamps.first().map_or(floats, |first| floats.min(*first))
 }
 
-/// Cuts what comes after about `bytes` off, at least one sample stays.
+/// Splits off and returns the samples after about `bytes`. At least one sample stays.
 fn split(columns: &mut SeriesColumns, bytes: usize) -> Option<SeriesColumns> {
     if size_of(columns) <= bytes {
         return None;

@@ -1,6 +1,8 @@
-//! The two checks before raw samples are dropped: a quorum of replicas has the same day, and the archive has every sample.
+//! Verification before raw samples are dropped: a quorum of replicas has the same day, and the archive has
+//! every sample.
 //!
-//! Both read much, so they run without any lock. A result is remembered with the version of the segments that it is about.
+//! Both checks read much data, so they run without any lock. Each result is cached with the version of the
+//! segments that it applies to.
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use crate::head::shard::Shard;
 use crate::segments::days;
 use crate::segments::keys::{Scope, Segment};
 
-/// Whether the archive is known to have the raw samples of a scope, or does not want them.
+/// Whether the archive is known to have the raw samples of a scope, or would not retain them.
 pub(crate) fn is_archived(store: &Store, shard: ShardId, scope: Scope, segments: &[Arc<Segment>]) -> bool {
     let Some(archive) = store.archive.get().filter(|_| is_wanted(store, scope)) else { return true };
     let versions = (days::version(segments, scope.range()), archive.revision(shard, scope.range()));
@@ -27,7 +29,8 @@ fn is_wanted(store: &Store, scope: Scope) -> bool {
     kept.is_none_or(|kept| i128::from(age_ms) < i128::try_from(kept.as_millis()).unwrap_or(i128::MAX))
 }
 
-/// Reads the archive's objects of a scope back, unless nothing has changed since the last time. Whether they have all samples. Blocks.
+/// Reads the archive's objects of a scope back, unless nothing has changed since the last check. Returns
+/// whether they have all samples. Blocks.
 pub(crate) fn check_archive(store: &Store, shard: &Shard, scope: Scope) -> Result<bool, StorageError> {
     let Some(archive) = store.archive.get().filter(|_| is_wanted(store, scope)) else { return Ok(true) };
     let revision = archive.revision(shard.id, scope.range());
@@ -70,7 +73,7 @@ pub(crate) fn check_archive(store: &Store, shard: &Shard, scope: Scope) -> Resul
             adds => !adds?,
         };
     let versions = (days::version(&snapshot.segments, scope.range()), revision);
-    // Samples in memory are not part of the version, so the next round must look again.
+    // Samples in memory are not part of the version, so the next round must check again.
     if is_complete || !shard.head.lock().touches(&scope.range()) {
         store.verified.archived.lock().insert((shard.id, scope), (versions, is_complete));
     } else {
@@ -90,7 +93,7 @@ pub(crate) fn is_agreed(store: &Store, shard: ShardId, day: Scope, segments: &[A
         || store.verified.agreed.lock().get(&(shard, day)) == Some(&days::version(segments, day.range()))
 }
 
-/// Asks the replicas about a day, unless they have agreed on it as it is. Blocks.
+/// Compares a day with the replicas, unless they have already agreed on its current version. Blocks.
 pub(crate) fn check_replicas(store: &Store, shard: &Shard, day: Scope) -> bool {
     let (segments, _) = shard.segments_and_tombstones();
     let Some(replicas) = store.replicas.get().filter(|_| !is_agreed(store, shard.id, day, &segments)) else {

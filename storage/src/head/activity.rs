@@ -1,7 +1,7 @@
-//! Tracks when each series got its latest flushed sample, so that idle series can leave memory.
+//! Tracks when each series got its latest flushed sample, so that idle series can be evicted from memory.
 //!
-//! Time is divided into parts of at most a minute, and a series belongs to the part of its latest sample. It also
-//! stays in older parts, which are dropped once they are old.
+//! Time is divided into buckets of at most a minute, and a series belongs to the bucket of its latest sample.
+//! It also stays in older buckets, which are dropped once they are old.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,35 +10,35 @@ use roaring::RoaringBitmap;
 
 /// A series with a sample of at most this age is live.
 pub(crate) const LIVE_FOR_MS: i64 = 5 * 60_000;
-/// Longest part.
+/// Maximum length of a time bucket.
 const PART_MS_MAX: i64 = 60_000;
-/// The idle time is divided into at least so many parts.
+/// The idle time is divided into at least this many buckets.
 const PARTS_MIN: i64 = 8;
 
-/// Which series are idle.
+/// The threshold that defines which series are idle.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Idle {
-    /// The time now, in milliseconds since the Unix epoch.
+    /// The current time, in milliseconds since the Unix epoch.
     pub(crate) now_ms: i64,
-    /// Those without a sample for so long.
+    /// A series is idle after this long without a sample.
     pub(crate) after: Duration,
 }
 
-/// Which series leave memory with a flush.
+/// The series that a flush evicts from memory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Eviction {
-    /// None: records that are still to be replayed know them by their ordinals.
+    /// No series, because WAL records that are still to be replayed refer to series by ordinal.
     Nobody,
-    /// Those that are idle.
+    /// The idle series.
     Of(Idle),
 }
 
-/// The series of one shard by their latest samples.
+/// The series of one shard, bucketed by the time of their latest sample.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
-    /// By the last millisecond of the part, since the Unix epoch.
+    /// The buckets, keyed by their last millisecond since the Unix epoch.
     parts: BTreeMap<i64, RoaringBitmap>,
-    /// When series were noted last.
+    /// The time of the last call to `record`.
     noted_ms: Option<i64>,
 }
 
@@ -49,8 +49,8 @@ impl Idle {
 }
 
 impl Activity {
-    /// Records series with the times of their latest samples. All samples arrived since the last call, so old
-    /// samples that a sender delivers late count as of then.
+    /// Records series with the timestamps of their latest samples. All samples arrived since the last call,
+    /// so old samples that a client delivers late count as of that call.
     pub(crate) fn note(&mut self, series: impl Iterator<Item = (u32, i64)>, idle: Idle) {
         let now_ms = idle.now_ms;
         let part_ms = (idle.after_ms() / PARTS_MIN).clamp(1, PART_MS_MAX);
@@ -63,13 +63,13 @@ impl Activity {
         self.noted_ms = Some(now_ms);
     }
 
-    /// Takes those out of `series` that are not idle.
+    /// Removes the series that are not idle from `series`.
     pub(crate) fn leave_idle(&self, series: &mut RoaringBitmap, idle: Idle) {
         let old = idle.now_ms.saturating_sub(idle.after_ms());
         self.parts.range(old.saturating_add(1)..).for_each(|(_, active)| *series -= active);
     }
 
-    /// Forgets what only says that series are idle.
+    /// Drops the buckets that are too old to keep a series active or live.
     pub(crate) fn forget_old(&mut self, idle: Idle) {
         let old = idle.now_ms.saturating_sub(idle.after_ms().max(LIVE_FOR_MS));
         self.parts = self.parts.split_off(&old.saturating_add(1));
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(idle_of_four(&mut activity, hour(start)), [3]);
         assert_eq!(activity.live(start).iter().collect::<Vec<_>>(), [0, 2]);
         assert_eq!(idle_of_four(&mut activity, hour(start + 32 * MINUTE)), [1, 3]);
-        // An old sample that came only now.
+        // An old sample that arrived only now.
         activity.note([(1, 0)].into_iter(), hour(start + 35 * MINUTE));
         assert_eq!(idle_of_four(&mut activity, hour(start + 59 * MINUTE)), [3]);
         assert_eq!(idle_of_four(&mut activity, hour(start + 62 * MINUTE)), [0, 1, 2, 3]);

@@ -1,4 +1,4 @@
-//! A shard's memory as it was at one moment, for whoever reads it at leisure.
+//! A point-in-time copy of a shard's head, which snapshots read without holding a lock.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -9,17 +9,17 @@ use crate::head::histograms::HistogramRuns;
 use crate::head::samples::HeadSamples;
 use crate::segments::keys::SeriesKey;
 
-/// What memory held of a shard.
+/// A copy of a shard's in-memory samples.
 #[derive(Debug, Default)]
 pub(crate) struct HeadCopy {
     pub(crate) samples: HeadSamples,
     pub(crate) histograms: HistogramRuns,
-    /// The labels of the series that have samples there.
+    /// The tenant, key and labels of each series that has samples in the copy.
     pub(crate) series: HashMap<u32, (TenantId, SeriesKey, Labels)>,
 }
 
 impl HeadCopy {
-    /// Adds what there is of a series in the range.
+    /// Adds the samples of a series in the range to `columns`.
     pub(crate) fn add(&self, ordinal: u32, range: &RangeInclusive<i64>, columns: &mut SeriesColumns) {
         let (start, end) = (*range.start(), *range.end());
         if let Some(run) = self.samples.run(ordinal) {

@@ -1,4 +1,5 @@
-//! How far a shard is downsampled, so that an append knows whether it must be screened (`late.rs`).
+//! The downsampling watermark of a shard, which tells an append whether it must be screened
+//! (`late_writes.rs`).
 
 use std::sync::Arc;
 
@@ -6,7 +7,8 @@ use saturn_model::ShardBatch;
 
 use crate::segments::keys::Segment;
 
-/// How far a shard is downsampled. It changes with every downsampled segment, so an append can tell that its screening is out of date.
+/// The time up to which a shard is downsampled. It changes with every downsampled segment, so an append can
+/// detect that its screening is out of date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Downsampling {
     /// The end of the latest downsampled day.
@@ -15,7 +17,7 @@ pub(crate) struct Downsampling {
 }
 
 impl Downsampling {
-    /// A day that ends at this time is being downsampled.
+    /// Advances the watermark for a day that ends at `until` and is being downsampled.
     pub(crate) fn extend(&mut self, until: i64) {
         *self = Self { until: self.until.max(Some(until)), changes: self.changes + 1 };
     }

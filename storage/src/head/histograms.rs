@@ -1,8 +1,9 @@
-//! The native histograms of one shard that are in memory: those of series that have any, beside their floats.
+//! The in-memory native histograms of one shard, which are stored separately from the floats.
 //!
-//! A histogram is about thirty times as large as a float, so where memory is counted in samples, it counts as
-//! many as fit into its bytes ([`weight`]). This module does not resolve a float and a histogram at the same
-//! time: the code that joins them does, by the rule of [`saturn_model::resolve`].
+//! A histogram is about thirty times as large as a float. Where memory is counted in samples, it therefore
+//! counts as the number of floats that fit into its bytes ([`weight`]). This module does not resolve
+//! conflicts between a float and a histogram with the same timestamp: the code that merges them does, by the
+//! rule of [`saturn_model::resolve`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,12 +13,12 @@ use saturn_model::{Histogram, SeriesColumns, merge_histograms, resolve_histogram
 /// Bytes of a float sample in memory, time included.
 const SAMPLE_BYTES: usize = 16;
 
-/// How many samples a histogram counts for where memory is concerned.
+/// The number of samples that a histogram counts as in memory accounting.
 fn weight(histogram: &Histogram) -> usize {
     histogram.size_bytes().div_ceil(SAMPLE_BYTES)
 }
 
-/// Times strictly ascending, histograms parallel to them.
+/// The histograms of one series: strictly ascending timestamps, and parallel values.
 #[derive(Clone, Debug, Default)]
 struct HistogramRun {
     timestamps: Vec<i64>,
@@ -73,7 +74,7 @@ impl HistogramRun {
 }
 
 impl HistogramRuns {
-    /// Adds histograms of a series, in any order. Returns how many times are new.
+    /// Adds histograms of a series, in any order. Returns the number of new timestamps.
     fn append(&mut self, ordinal: u32, timestamps: &[i64], values: &[Arc<Histogram>]) -> usize {
         if timestamps.is_empty() {
             return 0;
@@ -105,7 +106,7 @@ impl HistogramRuns {
         }
     }
 
-    /// How many samples the histograms count for where memory is concerned.
+    /// The number of samples that the histograms count as in memory accounting.
     pub(crate) fn weight(&self) -> usize {
         self.weight
     }
@@ -126,49 +127,49 @@ impl HistogramRuns {
 }
 
 impl HistogramHead {
-    /// Adds histograms of a series. Returns how many times are new.
+    /// Adds histograms of a series. Returns the number of new timestamps.
     pub(crate) fn append(&mut self, ordinal: u32, timestamps: &[i64], values: &[Arc<Histogram>]) -> usize {
         self.current.append(ordinal, timestamps, values)
     }
 
-    /// See [`HistogramRuns::weight`]; without what a flush is writing.
+    /// See [`HistogramBuffers::weight`]. Excludes histograms that are being flushed.
     pub(crate) fn weight(&self) -> usize {
         self.current.weight
     }
 
-    /// Whether nothing waits for a flush.
+    /// Whether no histograms are waiting for a flush.
     pub(crate) fn is_empty(&self) -> bool {
         self.current.is_empty()
     }
 
-    /// Whether nothing of the series waits for a flush.
+    /// Whether the series has no histograms waiting for a flush.
     pub(crate) fn lacks(&self, ordinal: u32) -> bool {
         !self.current.runs.contains_key(&ordinal)
     }
 
-    /// The series of which histograms wait for a flush, with the time of the latest.
+    /// The series with histograms waiting for a flush, each with its latest timestamp.
     pub(crate) fn latest(&self) -> impl Iterator<Item = (u32, i64)> {
         self.current.times().filter_map(|(ordinal, times)| Some((ordinal, *times.last()?)))
     }
 
-    /// What waits for a flush.
+    /// Copies the histograms that are waiting for a flush.
     pub(crate) fn copy(&self) -> HistogramRuns {
         self.current.clone()
     }
 
-    /// Sets everything aside for a flush.
+    /// Sets all histograms aside for a flush.
     pub(crate) fn begin_flush(&mut self) -> Arc<HistogramRuns> {
         let taken = Arc::new(std::mem::take(&mut self.current));
         self.flushing = Some(Arc::clone(&taken));
         taken
     }
 
-    /// What was set aside is on disk.
+    /// Drops the histograms that were set aside, once they are on disk.
     pub(crate) fn finish_flush(&mut self) {
         self.flushing = None;
     }
 
-    /// What was set aside goes back.
+    /// Restores the histograms that were set aside, after a failed flush.
     pub(crate) fn abort_flush(&mut self) {
         if let Some(taken) = self.flushing.take() {
             self.current.merge(&taken);
@@ -184,7 +185,8 @@ impl HistogramHead {
         self.parts().any(|runs| !runs.range(ordinal, start, end).0.is_empty())
     }
 
-    /// Times of the first and of the last histogram of a series, for what a flush is writing and for what came since.
+    /// The first and last timestamp of a series, separately for the histograms being flushed and for newer
+    /// ones.
     pub(crate) fn bounds(&self, ordinal: u32) -> impl Iterator<Item = (i64, i64)> {
         self.parts().filter_map(move |runs| {
             let timestamps = runs.range(ordinal, i64::MIN, i64::MAX).0;

@@ -1,8 +1,9 @@
-//! The index of one shard's series in memory: which series there are, and which labels they have.
+//! The head index: the inverted index of one shard's in-memory series and their labels.
 //!
-//! Label pairs are kept once per tenant and node (`index/symbols.rs`); a series is a record of their numbers
-//! (`index/records.rs`), and a pair has a posting of ordinals (`index/postings.rs`), per tenant: nothing of one
-//! tenant can be reached through another. Ordinals are in order of arrival, and never used twice.
+//! Label pairs are stored once per tenant and node (`index/symbols.rs`). A series is a record of pair IDs
+//! (`index/records.rs`), and each pair has a posting list of ordinals (`index/postings.rs`). Postings are per
+//! tenant, so no tenant can reach another's series. Ordinals are assigned in order of arrival and never
+//! reused.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
@@ -24,18 +25,18 @@ use records::{Cursor, Record, Records};
 pub(crate) use symbols::{Dictionary, INSTANCE, host_of};
 pub(crate) use tenant::TenantIndex;
 
-/// The series of one shard.
+/// The in-memory series of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     dictionary: Arc<Dictionary>,
     records: Records,
     known: RoaringBitmap,
     tenants: Vec<TenantIndex>,
-    /// Where each tenant is among them.
+    /// The position of each tenant in `tenants`.
     positions: HashMap<TenantId, u32>,
 }
 
-/// What is known of a series but for its samples.
+/// An indexed series: its identity and labels, without its samples.
 #[derive(Debug)]
 pub(crate) struct Series<'a> {
     tenant: &'a TenantIndex,
@@ -59,13 +60,13 @@ impl Series<'_> {
         self.tenant.symbols.labels(&self.record.pairs)
     }
 
-    /// Where the series is within segments.
+    /// The sort key of the series within segments.
     pub(crate) fn key(&self) -> SeriesKey {
         key_of(self.tenant, &self.record)
     }
 }
 
-/// See [`Index::look_ups`].
+/// A cursor for looking up several series; see [`Index::lookups`].
 #[derive(Debug)]
 pub(crate) struct LookUps<'a> {
     index: &'a Index,
@@ -73,13 +74,13 @@ pub(crate) struct LookUps<'a> {
 }
 
 impl LookUps<'_> {
-    /// Where a series is within segments, if it is here.
+    /// The sort key of a series within segments, if it is in the index.
     pub(crate) fn key(&mut self, ordinal: u32) -> Option<SeriesKey> {
         let record = self.cursor.find(ordinal)?;
         Some(key_of(&self.index.tenants[record.tenant as usize], record))
     }
 
-    /// What a series is called, if it is here.
+    /// The labels of a series, if it is in the index.
     pub(crate) fn labels(&mut self, ordinal: u32) -> Option<Labels> {
         let record = self.cursor.find(ordinal)?;
         Some(self.index.tenants[record.tenant as usize].symbols.labels(&record.pairs))
@@ -100,13 +101,13 @@ impl Index {
         Self { dictionary: Arc::clone(dictionary), ..Self::default() }
     }
 
-    /// A series, if it is here.
+    /// The series with this ordinal, if it is in the index.
     pub(crate) fn get(&self, ordinal: u32) -> Option<Series<'_>> {
         let record = self.records.cursor().find(ordinal)?.clone();
         Some(Series { tenant: &self.tenants[record.tenant as usize], record: Cow::Owned(record) })
     }
 
-    /// Gives those of these series that are here to `each`, ascending.
+    /// Calls `each` for those of `ordinals` that are in the index, ascending.
     pub(crate) fn each(&self, ordinals: &RoaringBitmap, mut each: impl FnMut(Series<'_>)) {
         let mut cursor = self.records.cursor();
         for ordinal in ordinals {
@@ -117,23 +118,23 @@ impl Index {
         }
     }
 
-    /// Looks series up. Cheapest in ascending order.
+    /// Returns a cursor for lookups, which are cheapest in ascending order.
     pub(crate) fn look_ups(&self) -> LookUps<'_> {
         LookUps { index: self, cursor: self.records.cursor() }
     }
 
-    /// The series that are here.
+    /// The ordinals of all series in the index.
     pub(crate) fn known(&self) -> &RoaringBitmap {
         &self.known
     }
 
-    /// How many series are here.
+    /// The number of series in the index.
     pub(crate) fn len(&self) -> u64 {
         self.records.len() as u64
     }
 
-    /// These series in the order that they have in segments, with their ordinals. Those that are not here are
-    /// left out.
+    /// Returns the keys and ordinals of these series in segment order. Series that are not in the index are
+    /// omitted.
     pub(crate) fn in_key_order(&self, ordinals: impl Iterator<Item = u32>) -> Vec<(SeriesKey, u32)> {
         let mut look_ups = self.look_ups();
         let mut keys: Vec<(SeriesKey, u32)> =
@@ -142,7 +143,7 @@ impl Index {
         keys
     }
 
-    /// Adds the label names of those of these series that are here.
+    /// Adds the label names of those of `series` that are in the index.
     pub(crate) fn names_of(&self, tenant: &TenantId, series: &RoaringBitmap, names: &mut BTreeSet<String>) {
         if let Some(tenant) = self.tenant(tenant) {
             tenant.names_of(series, &self.records, names);
@@ -159,12 +160,12 @@ impl Index {
         })
     }
 
-    /// The position of a tenant, if it has had series here.
+    /// The position of a tenant, if it has ever had series in this index.
     pub(crate) fn position_of(&self, tenant: &TenantId) -> Option<u32> {
         self.positions.get(tenant).copied()
     }
 
-    /// Adds a series of the tenant at this position. Its ordinal is above all others.
+    /// Adds a series of the tenant at this position. Its ordinal must be above all others.
     pub(crate) fn add(&mut self, tenant: u32, ordinal: u32, fingerprint: Fingerprint, labels: &Labels) {
         let at = &mut self.tenants[tenant as usize];
         let mut pairs = Vec::with_capacity(16);
@@ -175,7 +176,7 @@ impl Index {
         self.records.push(&Record { ordinal, tenant, fingerprint: fingerprint.0, metric, pairs });
     }
 
-    /// Takes series out.
+    /// Removes series from the index.
     pub(crate) fn remove(&mut self, gone: &RoaringBitmap) {
         let mut pairs = vec![Vec::new(); self.tenants.len()];
         self.records.remove(gone, |record| pairs[record.tenant as usize].extend_from_slice(&record.pairs));
@@ -187,7 +188,7 @@ impl Index {
         }
     }
 
-    /// Makes everything as small as it can be.
+    /// Minimizes the memory use of the bitmaps and postings.
     pub(crate) fn optimize(&mut self) {
         self.known.optimize();
         for tenant in &mut self.tenants {
@@ -209,8 +210,8 @@ impl Index {
         self.tenant(tenant).map(|found| found.matching(matchers, &self.records)).unwrap_or_default()
     }
 
-    /// Gives every label pair that occurs on any of `series`, with its tenant and those that have it, to `each`;
-    /// and every tenant of them with all its series, as a pair without a name.
+    /// Calls `each` for every label pair that occurs on any of `series`, with its tenant and the series that
+    /// have it. Also calls it once per tenant with `None` and all of the tenant's series among `series`.
     pub(crate) fn each_pair_of(
         &self,
         series: &RoaringBitmap,
@@ -224,7 +225,7 @@ impl Index {
         }
     }
 
-    /// Bytes in use, roughly, without those of the dictionary.
+    /// Approximate memory use in bytes, excluding the dictionary.
     pub(crate) fn bytes(&self) -> usize {
         let tenants: usize = self.tenants.iter().map(TenantIndex::bytes).sum();
         self.records.bytes() + self.known.serialized_size() + tenants

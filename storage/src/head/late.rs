@@ -1,7 +1,8 @@
-//! Screens writes into downsampled days.
+//! Screens late writes into downsampled days.
 //!
-//! A late sample is stored if it is certainly new, or certainly a duplicate. One that lies in a gap of the downsampled data may be either,
-//! so it is rejected: storing it could count it twice, and dropping it could lose it.
+//! A late sample is stored if it is certainly new, or certainly a duplicate. A sample that lies in a gap of
+//! the downsampled data may be either, so it is rejected: storing it could count it twice, and dropping it
+//! could lose it.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -23,13 +24,13 @@ use crate::segments::keys::{Span, Window};
 pub(crate) struct Screened {
     pub(crate) batch: Arc<ShardBatch>,
     pub(crate) as_of: Downsampling,
-    /// Indexes of the series of which samples are rejected.
+    /// Indexes of the series with rejected samples.
     pub(crate) rejected: Vec<u32>,
     /// Indexes of series that cannot be screened without their labels.
     pub(crate) unknown: Vec<u32>,
 }
 
-/// Reads the downsampled data of the batch's series. Blocks.
+/// Screens a batch against the downsampled data of its series. Blocks.
 pub(crate) fn screen(store: &Store, shard: &Shard, batch: Arc<ShardBatch>) -> Result<Screened, StorageError> {
     let (as_of, segments) = {
         let _not_under_way = store.downsampling.lock();
@@ -106,7 +107,7 @@ fn is_in_gap(stored: &SeriesColumns, time: i64) -> bool {
     )
 }
 
-/// The batch without some samples, each named by the index of its series and its time.
+/// Returns the batch without the `dropped` samples, each identified by series index and timestamp.
 fn without(batch: &ShardBatch, dropped: &HashSet<(u32, i64)>) -> ShardBatch {
     let (timestamps, values, histograms) = (Vec::new(), Vec::new(), BatchHistograms::default());
     let mut rest = ShardBatch {

@@ -1,29 +1,31 @@
-//! What came lately: sums of the samples that were appended, by the second of their time.
+//! Checksums of recent writes: sums of the hashes of appended samples, per second of their timestamps.
 //!
-//! If two replicas have the same sum for some seconds, they have the same samples there, and need not read them to know it. Each append
-//! counts, also one that repeats a sample, so nobody has to find out whether a sample is new. A sample that came twice to one replica only makes
-//! the sums differ, and then the samples are compared. Samples that came otherwise, or were deleted, end what is known of their seconds.
+//! If two replicas have the same sum for some seconds, they have the same samples there, and need not read
+//! them. Every append counts, even one that repeats a sample, so there is no need to find out whether a
+//! sample is new. A sample that reached only one replica twice makes the sums differ, and then the samples
+//! are compared. Samples that are imported or deleted invalidate the sums up to their seconds.
 
 use std::collections::VecDeque;
 
-/// So many seconds with samples are known.
+/// Maximum number of seconds with samples that are tracked.
 const SECONDS_MAX: usize = 1024;
 const SECOND_MS: i64 = 1000;
-/// Before the end of a read, samples may be on their way to one of two replicas. So sums end as much earlier, too.
+/// Offsets in seconds at which sums end before the end of a read. The newest samples may still be in flight
+/// to one of two replicas.
 const ENDS_EARLIER_S: [i64; 3] = [0, 3, 15];
 
-/// See the module's description.
+/// Cumulative hash sums of one shard's recently appended samples.
 #[derive(Debug)]
 pub(crate) struct Lately {
-    /// Nothing is known of earlier seconds.
+    /// The first second for which the sums are valid.
     from: i64,
-    /// Seconds, ascending, each with the sum of all hashes up to and with it.
+    /// Seconds in ascending order, each with the sum of all hashes up to and including it.
     sums: VecDeque<(i64, u64)>,
-    /// The sum before the first of them.
+    /// The cumulative sum before the first entry of `sums`.
     before: u64,
 }
 
-/// Sums of the hashes of some samples, by second.
+/// Sums of the sample hashes of one batch, by second.
 #[derive(Debug, Default)]
 pub(crate) struct Sums(Vec<(i64, u64)>);
 
@@ -37,7 +39,7 @@ impl Sums {
 }
 
 impl Default for Lately {
-    /// Of a shard to which no sample ever came.
+    /// The state of a shard that has never received a sample.
     fn default() -> Self {
         Self { from: i64::MIN, sums: VecDeque::new(), before: 0 }
     }
@@ -48,7 +50,7 @@ fn second_of(time_ms: i64) -> i64 {
 }
 
 impl Lately {
-    /// Samples were appended.
+    /// Adds the sums of an appended batch.
     pub(crate) fn add(&mut self, sums: &Sums) {
         sums.0.iter().for_each(|(second, sum)| self.add_to(*second, *sum));
     }
@@ -62,14 +64,14 @@ impl Lately {
             let before = self.up_to(at);
             self.sums.insert(at, (second, before));
         }
-        // Most samples are among the latest.
+        // Most samples are recent, so this range is short.
         self.sums.range_mut(at..).for_each(|(_, all)| *all = all.wrapping_add(sum));
         if self.sums.len() > SECONDS_MAX {
             self.forget_first();
         }
     }
 
-    /// Other samples came or went, the latest at this time.
+    /// Invalidates the sums up to `until_ms`, after samples changed other than by an append.
     pub(crate) fn forget(&mut self, until_ms: i64) {
         let second = second_of(until_ms);
         while self.sums.front().is_some_and(|(first, _)| *first <= second) {
@@ -78,7 +80,8 @@ impl Lately {
         self.from = self.from.max(second.saturating_add(1));
     }
 
-    /// Samples that are there were deleted, the latest at this time or earlier.
+    /// Invalidates the sums after a deletion of existing samples up to `until_ms`. Seconds after the newest
+    /// sample stay valid.
     pub(crate) fn forget_present(&mut self, until_ms: i64) {
         if let Some((newest, _)) = self.sums.back() {
             self.forget(until_ms.min(newest * SECOND_MS));
@@ -91,7 +94,8 @@ impl Lately {
         }
     }
 
-    /// The sums from the second of the first time on, up to the ends that [`ends`] gives; none if they are not known.
+    /// The sums from the second of `start_ms` up to each of the [`ends`]. Empty if they are not valid that
+    /// far back.
     pub(crate) fn between(&self, start_ms: i64, end_ms: i64) -> Vec<u64> {
         let start = second_of(start_ms);
         if start < self.from {
@@ -102,7 +106,7 @@ impl Lately {
         ends(start_ms, end_ms).map(|end| sum_before(end).wrapping_sub(before)).collect()
     }
 
-    /// The sum of all before the second at this place.
+    /// The cumulative sum before the entry at index `at`.
     fn up_to(&self, at: usize) -> u64 {
         at.checked_sub(1).and_then(|last| self.sums.get(last)).map_or(self.before, |(_, sum)| *sum)
     }
@@ -114,7 +118,8 @@ fn ends(start_ms: i64, end_ms: i64) -> impl Iterator<Item = i64> {
     ENDS_EARLIER_S.into_iter().map(move |earlier| end - earlier).filter(move |end| *end > start)
 }
 
-/// The time before which two replicas have the same samples, by what each knows of a read between two times.
+/// Compares the sums of two replicas for a read of this time range. Returns the time before which they have
+/// the same samples.
 pub(crate) fn same_before((start_ms, end_ms): (i64, i64), one: &[u64], other: &[u64]) -> Option<i64> {
     let mut sums = one.iter().zip(other);
     ends(start_ms, end_ms)
@@ -126,7 +131,7 @@ pub(crate) fn same_before((start_ms, end_ms): (i64, i64), one: &[u64], other: &[
 mod tests {
     use super::*;
 
-    /// Samples with their times in milliseconds; the hash is that of a sample.
+    /// Builds the sums of samples given as (timestamp in milliseconds, hash).
     fn lately(samples: &[(i64, u64)]) -> Lately {
         let (mut lately, mut sums) = (Lately::default(), Sums::default());
         samples.iter().for_each(|(time, hash)| sums.add(*time, *hash));

@@ -1,17 +1,18 @@
-//! Which series came when: ordinals are given in the order of arrival, so a few of them with their times are enough.
+//! Approximate creation times of series. Ordinals are assigned in order of arrival, so a few checkpoints with
+//! their times are enough.
 
 use std::collections::VecDeque;
 
-/// Time between two marks, and how many are kept: those of a day.
+/// Time between two checkpoints. The history holds one day of them.
 const MARK_EVERY_MS: i64 = 300_000;
 const MARKS_MAX: usize = 288;
 
-/// The ordinal of the next series at several times (Unix milliseconds), ascending.
+/// Checkpoints of the next ordinal at several times (Unix milliseconds), ascending.
 #[derive(Debug, Default)]
 pub(crate) struct Marks(VecDeque<(i64, u32)>);
 
 impl Marks {
-    /// Remembers which series came before now.
+    /// Records a checkpoint, if one is due.
     pub(crate) fn add(&mut self, now_ms: i64, next_ordinal: u32) {
         if self.0.back().is_none_or(|(at, _)| now_ms - at >= MARK_EVERY_MS) {
             self.0.push_back((now_ms, next_ordinal));
@@ -21,7 +22,8 @@ impl Marks {
         }
     }
 
-    /// The first series that came after a time, or after the first mark; roughly.
+    /// The approximate ordinal of the first series created after `time_ms`, or after the first checkpoint if
+    /// that is later.
     pub(crate) fn first_after(&self, time_ms: i64) -> u32 {
         let before = self.0.partition_point(|(at, _)| *at <= time_ms).saturating_sub(1);
         self.0.get(before).map_or(0, |(_, ordinal)| *ordinal)

@@ -1,5 +1,5 @@
-//! Which new series were refused lately: by metric, and how many values each of their labels had. That names the label
-//! that makes too many series.
+//! Tracks recently rejected new series by metric, and the number of distinct values of each of their labels.
+//! This identifies the label that causes too many series.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -7,18 +7,18 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use saturn_model::{Cardinality, Distinct, LabelCardinality, Labels, RefusedSeries, TenantId};
 
-/// Refused series are remembered for one to two such times.
+/// Length of a tracking period. Rejected series are tracked for one to two periods.
 const REMEMBERED_FOR: Duration = Duration::from_secs(30 * 60);
-/// Most metrics, and most label names, that are counted of a tenant.
+/// Maximum number of metrics, and of label names, that are counted per tenant.
 const NAMES_MAX: usize = 1000;
 
-/// See the module's description.
+/// Statistics of the recently rejected series of all tenants.
 #[derive(Debug, Default)]
 pub(crate) struct Refused {
     tenants: Mutex<HashMap<TenantId, OfTenant>>,
 }
 
-/// In the current time, and in the one before.
+/// One tenant's counts for the current and the previous period.
 #[derive(Debug)]
 struct OfTenant {
     since: Instant,
@@ -27,9 +27,9 @@ struct OfTenant {
 
 #[derive(Debug, Default)]
 struct Counts {
-    /// Different series by metric.
+    /// Distinct series by metric.
     metrics: HashMap<String, Distinct>,
-    /// Different values by label.
+    /// Distinct values by label.
     labels: HashMap<String, Distinct>,
 }
 
@@ -51,7 +51,7 @@ fn note(counts: &mut HashMap<String, Distinct>, name: &str, hash: u64) {
 }
 
 impl Refused {
-    /// Series of a tenant were refused.
+    /// Records rejected series of a tenant.
     pub(crate) fn add<'a>(&self, tenant: &TenantId, series: impl Iterator<Item = &'a Labels>) {
         let mut tenants = self.tenants.lock();
         let new = || OfTenant { since: Instant::now(), times: Default::default() };
@@ -67,7 +67,7 @@ impl Refused {
         tenants.retain(|_, of| of.since.elapsed() < 2 * REMEMBERED_FOR);
     }
 
-    /// What is known of a tenant's.
+    /// The statistics of a tenant's rejected series, with the `top` entries of each list.
     pub(crate) fn of(&self, tenant: &TenantId, top: usize) -> RefusedSeries {
         let tenants = self.tenants.lock();
         let mut all = RefusedSeries::default();

@@ -1,4 +1,4 @@
-//! How many series a tenant may have. New series beyond a limit are refused; known ones still take samples.
+//! Per-tenant series limits. New series beyond a limit are rejected; existing series still accept samples.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,14 +6,14 @@ use saturn_model::{Labels, METRIC_NAME};
 
 use crate::head::index::{INSTANCE, TenantIndex, host_of};
 
-/// How many series of a tenant may be in memory.
+/// Limits on a tenant's in-memory series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeriesLimits {
-    /// In each shard.
+    /// Maximum number of series per shard.
     pub series: u64,
-    /// In each shard, with the same name.
+    /// Maximum number of series with the same metric name per shard.
     pub per_metric: u64,
-    /// Different hosts that the series on this node are from.
+    /// Maximum number of distinct hosts among the series on this node.
     pub hosts: u64,
 }
 
@@ -24,7 +24,7 @@ impl Default for SeriesLimits {
     }
 }
 
-/// Which limit refuses new series.
+/// The limit that rejected a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeriesLimit {
     /// `EngineOptions::series_max`, for all tenants together.
@@ -35,25 +35,25 @@ pub enum SeriesLimit {
     Metric,
     /// [`SeriesLimits::hosts`]
     Hosts,
-    /// No limit, but samples of the series lie between downsampled ones. Its other samples are stored.
+    /// Not a limit: samples of the series lie in gaps of downsampled data. Its other samples are stored.
     Downsampled,
 }
 
 /// The series of a batch that are not stored, by their indexes.
 #[derive(Debug, Default)]
 pub(crate) struct Unstored {
-    /// They came without labels.
+    /// Unknown series that arrived without labels.
     pub(crate) unknown: Vec<u32>,
-    /// There is no room for them.
+    /// New series that a limit rejected.
     pub(crate) refused: Vec<(u32, SeriesLimit)>,
 }
 
-/// The room that a shard has for the new series of a batch.
+/// The remaining quota of a shard for the new series of one batch.
 pub(crate) struct Room<'index, 'batch> {
-    /// Whether the node takes none at all.
+    /// Whether the node accepts no new series at all.
     is_full: bool,
     limits: SeriesLimits,
-    /// What the shard has of the tenant.
+    /// The tenant's existing series in the shard.
     known: Option<&'index TenantIndex>,
     /// New series of this batch.
     new: u64,
@@ -68,7 +68,7 @@ impl<'index, 'batch> Room<'index, 'batch> {
         Self { is_full, limits, known, new: 0, by_metric: HashMap::new(), hosts: HashSet::new() }
     }
 
-    /// Takes a new series, unless there is no room for it.
+    /// Admits a new series, or returns the limit that rejects it.
     pub(crate) fn take(&mut self, labels: &'batch Labels) -> Result<(), SeriesLimit> {
         if self.is_full {
             return Err(SeriesLimit::Node);

@@ -1,31 +1,32 @@
-//! A run: the samples of one series that are in memory, compressed, one per time.
+//! The in-memory samples of one series, compressed, with one sample per timestamp.
 //!
-//! A normal append is newer than all samples and goes to the end of the growing chunk. Late samples wait in a
-//! small sorted buffer and join the chunks once there are many. Invariants: chunks ascend and do not overlap; a
-//! time is in one chunk or in the buffer, never in both; nothing in the buffer is newer than the growing chunk.
-//! [`resolve`] settles conflicts, so the order of arrival does not matter.
+//! A normal append is newer than all samples and goes to the end of the open chunk. Out-of-order samples wait
+//! in a small sorted list and are merged into the chunks once there are many. Invariants: chunks ascend and
+//! do not overlap; a timestamp is in one chunk or in the list, never in both; nothing in the list is newer
+//! than the open chunk. [`resolve`] decides conflicts, so the order of arrival does not matter.
 
 use saturn_model::{merge_columns, resolve};
 
 use crate::codec::HotRun;
 
-/// So many late samples join the chunks. It bounds what inserting one of them costs.
+/// Out-of-order samples are merged into the chunks once there are this many. This bounds the cost of
+/// inserting one.
 const LATE_MAX: usize = 240;
 
-/// The samples of one series. 72 bytes and the slots of its chunks.
+/// The in-memory samples of one series. It takes 72 bytes plus the buffers of its chunks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Run {
-    /// The growing chunk. Empty only if the run is.
+    /// The open chunk. It is empty only if the series has no samples.
     hot: HotRun,
-    /// What few series have.
+    /// Sealed chunks and out-of-order samples, which few series have.
     more: Option<Box<More>>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct More {
-    /// Chunks before the growing one, ascending.
+    /// The chunks before the open one, ascending.
     sealed: Vec<HotRun>,
-    /// Ascending by time.
+    /// Out-of-order samples, ascending by timestamp.
     late: Vec<(i64, f64)>,
 }
 
@@ -53,13 +54,13 @@ impl Run {
     /// Whether a sample may lie from `start` to `end`, both inclusive: a chunk touches them, or a late sample
     /// lies there.
     pub(crate) fn touches(&self, start: i64, end: i64) -> bool {
-        // Most ask for the newest samples. The others are elsewhere in memory.
+        // Most reads need the newest samples, so check those first; the others are elsewhere in memory.
         touches(&self.hot, start, end)
             || !self.sealed_within(start, end).is_empty()
             || !self.late_within(start, end).is_empty()
     }
 
-    /// Adds samples in any order. Returns how many times are new.
+    /// Adds samples in any order. Returns the number of new timestamps.
     pub(crate) fn append(&mut self, timestamps: &[i64], values: &[f64]) -> usize {
         timestamps.iter().zip(values).filter(|(t, v)| self.insert(**t, **v)).count()
     }
@@ -94,7 +95,8 @@ impl Run {
         self.more.as_ref().map_or(&[], |more| &more.sealed)
     }
 
-    /// The sealed chunks that touch a range. After a backfill there are thousands, and a flush asks for each window.
+    /// The sealed chunks that overlap a range. This uses binary search, because a backfill creates thousands
+    /// and a flush calls this for each window.
     fn sealed_within(&self, start: i64, end: i64) -> &[HotRun] {
         let sealed = self.sealed();
         let from = sealed.partition_point(|chunk| chunk.bounds().is_some_and(|(_, last)| last < start));
@@ -113,13 +115,13 @@ impl Run {
         &late[from..to]
     }
 
-    /// Adds a sample. Returns whether its time is new.
+    /// Adds a sample. Returns whether its timestamp is new.
     #[inline]
     fn insert(&mut self, timestamp: i64, value: f64) -> bool {
         self.hot.append(timestamp, value) || self.insert_slowly(timestamp, value)
     }
 
-    /// Adds a sample that the growing chunk does not take.
+    /// Adds a sample that the open chunk does not accept.
     fn insert_slowly(&mut self, timestamp: i64, value: f64) -> bool {
         let (newest, last) = self.hot.last().expect("an empty chunk takes every sample");
         if timestamp > newest {
@@ -149,7 +151,8 @@ impl Run {
         true
     }
 
-    /// If a chunk has the time: settles the conflict there and returns `false`, for it is not new.
+    /// If a chunk already has the timestamp, resolves the conflict there and returns `Some(false)`, because
+    /// the timestamp is not new.
     fn change_in_chunk(&mut self, timestamp: i64, value: f64) -> Option<bool> {
         let ends_before = |chunk: &HotRun| chunk.bounds().is_some_and(|(_, last)| last < timestamp);
         let at = self.sealed().partition_point(ends_before);
@@ -170,7 +173,7 @@ impl Run {
         Some(false)
     }
 
-    /// Makes the late samples part of the chunks: of the one that holds their time, or the next one.
+    /// Merges each out-of-order sample into the chunk that covers its timestamp, or the next chunk.
     fn merge_late(&mut self) {
         let late = self.more.as_mut().map(|more| std::mem::take(&mut more.late)).unwrap_or_default();
         let mut late = late.as_slice();
@@ -179,7 +182,7 @@ impl Run {
             let last = chunk.bounds().map_or(i64::MIN, |(_, last)| last);
             let (joining, rest) = late.split_at(late.partition_point(|(t, _)| *t <= last));
             late = rest;
-            // Old samples in bulk become chunks of their own: what is behind them need not be encoded again.
+            // Many old samples become chunks of their own, so that later samples need not be encoded again.
             let first = chunk.bounds().map_or(i64::MIN, |(first, _)| first);
             let (old, rest) = joining.split_at(joining.partition_point(|(t, _)| *t < first));
             let joining = if old.len() >= LATE_MAX / 2 {
@@ -221,7 +224,7 @@ fn touches(chunk: &HotRun, start: i64, end: i64) -> bool {
     chunk.bounds().is_some_and(|(first, last)| first <= end && start <= last)
 }
 
-/// Ascending samples as chunks.
+/// Encodes ascending samples as chunks.
 fn encode(timestamps: &[i64], values: &[f64]) -> Vec<HotRun> {
     let mut chunks = Vec::new();
     let mut chunk = HotRun::default();

@@ -1,26 +1,26 @@
-//! The samples of one shard that are in memory: a slot for each series that has any.
+//! The in-memory float samples of one shard, with one entry for each series that has any.
 //!
-//! A slot is not an ordinal: a series whose samples were flushed and that gets no new ones takes no space here. A
-//! flush takes the whole head, and a new one begins; so slots are never freed one by one.
+//! Entries are separate from ordinals: a series whose samples were flushed and that gets no new ones takes no
+//! space here. A flush takes the whole head and a new one begins, so entries are never freed individually.
 
 use crate::head::run::Run;
 
-/// Ordinals of one page of the directory. Ordinals are in order of arrival, so series that are active at the same
-/// time are near each other; small pages waste little where they are not.
+/// The number of ordinals per directory block. Ordinals are in order of arrival, so series that are active at
+/// the same time are close together; small blocks waste little where they are not.
 const PAGE: usize = 64;
 const NO_SLOT: u32 = u32::MAX;
 
 /// Samples in memory, by ordinal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeadSamples {
-    /// By slot.
+    /// The entries, in the order of their first append.
     slots: Vec<Slot>,
-    /// By ordinal: its slot, or [`NO_SLOT`].
+    /// Maps each ordinal to the index of its entry, or [`NO_ENTRY`].
     directory: Vec<Option<Box<[u32; PAGE]>>>,
-    /// Pages of the directory that are there.
+    /// The number of allocated directory blocks.
     pages: usize,
     samples: usize,
-    /// Of all runs.
+    /// Heap bytes of all series buffers.
     heap_bytes: usize,
 }
 
@@ -31,7 +31,7 @@ struct Slot {
 }
 
 impl HeadSamples {
-    /// For about as many series as `other` has.
+    /// Creates an empty head with capacity for about as many series as `other` has.
     pub(crate) fn as_large_as(other: &Self) -> Self {
         let mut new = Self::default();
         new.slots.reserve_exact(other.slots.len() + other.slots.len() / 16);
@@ -39,7 +39,7 @@ impl HeadSamples {
         new
     }
 
-    /// Adds samples in any order. Returns how many times are new.
+    /// Adds samples in any order. Returns the number of new timestamps.
     pub(crate) fn append(&mut self, ordinal: u32, timestamps: &[i64], values: &[f64]) -> usize {
         if timestamps.is_empty() {
             return 0;
@@ -63,7 +63,7 @@ impl HeadSamples {
         self.slots.iter().map(|slot| (slot.ordinal, &slot.run))
     }
 
-    /// How many series have samples.
+    /// The number of series with samples.
     pub(crate) fn series(&self) -> usize {
         self.slots.len()
     }
@@ -83,7 +83,7 @@ impl HeadSamples {
         self.heap_bytes + self.slots.len() * size_of::<Slot>() + self.pages * size_of::<[u32; PAGE]>()
     }
 
-    /// Adds all samples of another.
+    /// Adds all samples of `other`.
     pub(crate) fn merge(&mut self, other: &Self) {
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         for (ordinal, run) in other.iter() {

@@ -1,14 +1,14 @@
-//! One shard: its series, its samples in memory, and its live flushed segments.
+//! The state of one shard: its series, its in-memory samples, and its live segments.
 //!
-//! There are three locks: `head` for the write path and the snapshot of a read, `index` for labels and postings,
-//! and `notes` for exemplars and metadata. A slow regular expression holds `index` for reading and delays only
-//! new series. Lock order: `head`, `index`, `notes`. None is ever held across an await, and `head` never during
-//! IO.
+//! There are three locks: `head` for the write path and the snapshot of a read, `index` for labels and
+//! postings, and `auxiliary` for exemplars and metadata. A slow regular expression holds `index` for reading
+//! and delays only new series. Lock order: `head`, `index`, `auxiliary`. No lock is ever held across an
+//! await, and `head` is never held during IO.
 //!
-//! An append makes its log record, enqueues it and inserts its samples under one hold of `head`. That has
-//! two consequences that other modules build on: the log's order is the order in which series got their
-//! ordinals, and a record enqueued before a rotation of the log has its samples in the head that is taken
-//! after that rotation.
+//! An append builds its WAL record, enqueues it and inserts its samples under one acquisition of `head`.
+//! Other modules rely on two consequences: the order of the WAL is the order in which series got their
+//! ordinals, and a record enqueued before a WAL rotation has its samples in the head that is flushed after
+//! that rotation.
 
 mod plan;
 
@@ -44,36 +44,36 @@ pub(crate) struct Shard {
     pub(crate) head: Mutex<Head>,
     pub(crate) index: RwLock<Index>,
     pub(crate) notes: Mutex<Notes>,
-    /// The last agreed deletion that this node has carried out; 0: none.
+    /// The number of the last agreed deletion that this node has applied; 0 means none.
     deleted_through: AtomicU64,
 }
 
-/// What the write path touches.
+/// The shard state that the write path uses.
 #[derive(Debug, Default)]
 pub(crate) struct Head {
     /// The series in memory, by their fingerprints.
     known: InOrder<SeriesRef>,
     pub(crate) samples: HeadSamples,
-    /// What a flush is writing; still to be read.
+    /// The samples that a flush is writing. Reads still include them.
     pub(crate) flushing: Option<Arc<HeadSamples>>,
-    /// Those samples that are native histograms.
+    /// The native histogram samples.
     pub(crate) histograms: HistogramHead,
     /// Live flushed segments, ascending by window and flush.
     pub(crate) segments: Arc<Vec<Arc<Segment>>>,
-    /// Kept samples of days whose segment is live, in [order](KeptSegment::order).
+    /// The live tier segments, which hold the downsampled data of live days, in [order](TierSegment::order).
     pub(crate) kept: Arc<Vec<KeptSegment>>,
-    /// Tombstones that concern any of them.
+    /// Tombstones that affect any live segment.
     pub(crate) tombstones: Arc<Vec<Arc<Tombstone>>>,
-    /// Below this ordinal, series have their row in the database (or are gone).
+    /// Series below this ordinal have their row in the database, or have been removed.
     persisted: u32,
-    /// Below this ordinal, none is given again, whatever the log says.
+    /// Ordinals below this one are never assigned again, regardless of the WAL's content.
     reserved: u32,
     activity: Activity,
-    /// Series that left memory since the last flush that succeeded.
+    /// Series that were evicted since the last successful flush.
     evicted: RoaringBitmap,
     /// The ordinal of the next series.
     next_ordinal: u32,
-    /// What it was at earlier times.
+    /// The value of `next_ordinal` at earlier times.
     marks: Marks,
     lately: Lately,
     pub(crate) downsampling: Downsampling,
@@ -86,29 +86,29 @@ struct SeriesRef {
     tenant: u32,
 }
 
-/// What one unit of a histogram's weight takes in memory, roughly.
+/// Approximate memory in bytes per unit of a histogram's weight.
 const WEIGHT_BYTES: i64 = 16;
 
-/// What an append to one shard did.
+/// The result of an append to one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Appended {
     pub(crate) unknown: Vec<u32>,
-    /// New series for which there is no room.
+    /// New series that a limit rejected.
     pub(crate) refused: Vec<(u32, SeriesLimit)>,
-    /// Whether a record was enqueued, and must become durable before the ack.
+    /// Whether a record was enqueued and must become durable before the acknowledgement.
     pub(crate) logged: bool,
     pub(crate) new_series: usize,
-    /// Samples whose time was not in the head.
+    /// Samples whose timestamp was not in the head.
     pub(crate) new_samples: usize,
     pub(crate) duplicates: usize,
-    /// By how many samples memory grew, with histograms by their weight.
+    /// Growth of the head in samples, counting histograms by their weight.
     pub(crate) grown: i64,
-    /// By how many bytes, or shrank.
+    /// Growth of the head in bytes. May be negative.
     pub(crate) grown_bytes: i64,
     pub(crate) dropped: Dropped,
 }
 
-/// What a flush took out of a shard.
+/// The data that a flush has set aside from a shard's head.
 #[derive(Debug)]
 pub(crate) struct Taken {
     pub(crate) samples: Arc<HeadSamples>,
@@ -119,30 +119,30 @@ pub(crate) struct Taken {
     pub(crate) ordinals: u32,
     /// The series in memory.
     pub(crate) resident: RoaringBitmap,
-    /// Those that left it, and whose rows go unless a segment has samples of them.
+    /// The evicted series. Their rows are removed unless a segment has samples of them.
     pub(crate) evicted: RoaringBitmap,
     /// Exemplars and metadata that changed.
     pub(crate) notes: Vec<NoteRow>,
 }
 
-/// What was cleared out of a shard.
+/// The data that was removed when a shard was cleared.
 #[derive(Debug)]
 pub(crate) struct Cleared {
     pub(crate) segments: Arc<Vec<Arc<Segment>>>,
     pub(crate) kept: Arc<Vec<KeptSegment>>,
-    /// As with [`Taken::samples`].
+    /// As with [`FrozenHead::samples`].
     pub(crate) samples: i64,
-    /// As with [`Taken::bytes`].
+    /// As with [`FrozenHead::bytes`].
     pub(crate) bytes: i64,
 }
 
 impl Taken {
-    /// How many samples memory counts for what was taken, with histograms by their weight.
+    /// The number of frozen samples in memory accounting, counting histograms by their weight.
     pub(crate) fn samples(&self) -> i64 {
         to_i64(self.samples.len() + self.histograms.weight())
     }
 
-    /// How many bytes memory counts for it.
+    /// The size of the frozen samples in memory accounting, in bytes.
     pub(crate) fn bytes(&self) -> i64 {
         to_i64(self.samples.bytes()) + to_i64(self.histograms.weight()) * WEIGHT_BYTES
     }
@@ -164,13 +164,14 @@ impl Shard {
         self.deleted_through.load(Ordering::Acquire)
     }
 
-    /// Remembers a deletion that is durable.
+    /// Records the number of a deletion that is durable.
     pub(crate) fn set_deleted_through(&self, through: u64) {
         self.deleted_through.fetch_max(through, Ordering::AcqRel);
     }
 
-    /// Appends a checked batch: log record, then head. See the module's description. New series are taken as far as the
-    /// limits allow it; `is_full`: none at all. `None` if the batch must be screened first (`late.rs`).
+    /// Appends a validated batch: enqueues its WAL record and inserts its samples under one acquisition of
+    /// the `head` lock. New series are admitted within the limits, or not at all if `is_full`. Returns `None`
+    /// if the batch must be screened first (`late_writes.rs`).
     pub(crate) fn append(
         &self,
         (batch, screened): (&ShardBatch, Option<Downsampling>),
@@ -190,7 +191,7 @@ impl Shard {
         let Unstored { unknown, refused } = unstored;
         self.plan_notes(&head, batch, limits, &mut plan);
         if plan.is_empty() {
-            // What is there already may still be on its way into the log.
+            // Exemplars or metadata that are already in memory may not be durable in the WAL yet.
             let logged = batch.has_notes();
             return Ok(Some(Appended { unknown, refused, logged, ..Appended::default() }));
         }
@@ -230,7 +231,8 @@ impl Shard {
         Ok(Some(appended))
     }
 
-    /// Adds the exemplars and metadata to the plan that are new, of series that are known or get known with it.
+    /// Adds the batch's new exemplars and metadata to the plan. Exemplars are only added for series that
+    /// exist or that the plan creates.
     fn plan_notes<'a>(&self, head: &Head, batch: &'a ShardBatch, limits: NoteLimits, plan: &mut Plan<'a>) {
         if !batch.has_notes() {
             return;
@@ -252,19 +254,19 @@ impl Shard {
         plan.metadata.extend(new);
     }
 
-    /// Applies a record of the log at start. Returns a description of what is inconsistent.
+    /// Applies a WAL record at startup. The error describes an inconsistency.
     pub(crate) fn replay(&self, record: AppendRecord, limits: NoteLimits) -> Result<Appended, String> {
         let mut head = self.head.lock();
         self.replay_notes(&record, limits);
         let (next, first) = (head.next_ordinal, record.first_new);
         if !record.new_series.is_empty() {
-            // There is a gap where a power cut took series that a flush had given their ordinals.
+            // A gap is possible where a power cut lost series whose ordinals a flush had already reserved.
             if first > next.max(head.reserved) {
                 return Err(format!("series {first} of shard {} before series {next}", self.id));
             }
             Self::skip_to(&mut head, first);
         }
-        // A flush may have written the rows of series whose records come only now.
+        // A flush may already have written the rows of series whose records are replayed only now.
         let repeated = record.new_series.len().min((next - first.min(next)) as usize);
         for (ordinal, (fingerprint, _)) in (first..).zip(&record.new_series[..repeated]) {
             // A series that is not in memory had its samples flushed, or never got any.
@@ -309,7 +311,7 @@ impl Shard {
     fn replay_notes(&self, record: &AppendRecord, limits: NoteLimits) {
         let Some(logged) = &record.notes else { return };
         let mut notes = self.notes.lock();
-        // What was dropped then was counted then.
+        // Drops were already counted when the record was first applied.
         let mut dropped = Dropped::default();
         for (series, labels, exemplars) in &logged.exemplars {
             for exemplar in exemplars {
@@ -323,26 +325,26 @@ impl Shard {
         }
     }
 
-    /// Takes the row of a series that was in memory at the last flush. They come in order.
+    /// Restores a series that was in memory at the last flush. Rows must come in ordinal order.
     pub(crate) fn restore_series(&self, row: SeriesRow) {
         let mut head = self.head.lock();
         Self::skip_to(&mut head, row.ordinal);
         self.add_series(&mut head, &row.tenant, [(row.fingerprint, row.labels)]);
     }
 
-    /// The ordinals below this were given before the last flush.
+    /// Restores the number of ordinals that were assigned before the last flush.
     pub(crate) fn restore_ordinals(&self, ordinals: u32) {
         let mut head = self.head.lock();
         Self::skip_to(&mut head, ordinals);
         head.persisted = head.next_ordinal;
     }
 
-    /// The ordinals below this are never given again.
+    /// Marks the ordinals below this one as never to be assigned again.
     pub(crate) fn reserve_ordinals(&self, ordinals: u32) {
         self.head.lock().reserved = ordinals;
     }
 
-    /// The log was replayed. What is in memory now counts as active.
+    /// Completes startup after the WAL replay. All series in memory count as active from now.
     pub(crate) fn finish_restoring(&self, idle: Idle) {
         let mut head = self.head.lock();
         let reserved = head.reserved;
@@ -361,18 +363,18 @@ impl Shard {
         head.next_ordinal = head.next_ordinal.max(ordinals);
     }
 
-    /// Takes the tombstones at start.
+    /// Restores the tombstones at startup.
     pub(crate) fn restore_tombstones(&self, tombstones: Vec<Arc<Tombstone>>) {
         self.head.lock().tombstones = Arc::new(tombstones);
     }
 
-    /// Takes the live segments of kept samples at start.
+    /// Restores the live tier segments at startup.
     pub(crate) fn restore_kept(&self, mut kept: Vec<KeptSegment>) {
         kept.sort_unstable_by_key(KeptSegment::order);
         self.head.lock().kept = Arc::new(kept);
     }
 
-    /// Takes the live segments at start.
+    /// Restores the live segments at startup.
     pub(crate) fn restore_segments(&self, mut segments: Vec<Arc<Segment>>) {
         segments.sort_unstable_by_key(|segment| segment.key);
         let mut head = self.head.lock();
@@ -398,9 +400,9 @@ impl Shard {
         (head.next_ordinal - before) as usize
     }
 
-    /// Moves the head aside for a flush. `None` if there is nothing to flush.
+    /// Sets the head aside for a flush. Returns `None` if there is nothing to flush.
     ///
-    /// Idle series leave memory, see [`Shard::sweep`].
+    /// Idle series are evicted; see [`Shard::sweep`].
     pub(crate) fn begin_flush(&self, eviction: Eviction) -> Option<Taken> {
         let mut head = self.head.lock();
         let mut index = self.index.write();
@@ -432,9 +434,9 @@ impl Shard {
         Some(Taken { samples, histograms, new_series, ordinals, resident, evicted, notes })
     }
 
-    /// Removes idle series and series without samples from memory, but not those with samples that wait for a
-    /// flush. If they come back, they get a new ordinal: reads and merges join both by their fingerprint. No
-    /// flush may be running. Returns how many series had a sample in the last minutes.
+    /// Evicts idle series and series without samples from memory, except those with unflushed samples. A
+    /// series that comes back gets a new ordinal; reads and compactions join both by their fingerprint. No
+    /// flush may be running. Returns the number of series that had a sample in the last minutes.
     pub(crate) fn sweep(&self, idle: Idle) -> u64 {
         let mut head = self.head.lock();
         let next = head.next_ordinal;
@@ -447,7 +449,8 @@ impl Shard {
         live.len()
     }
 
-    /// Removes those of some series from memory that have no visible samples any more. Whether there were any. No flush may be running.
+    /// Evicts those of `series` that have no visible samples any more. Returns whether any were evicted. No
+    /// flush may be running.
     pub(crate) fn evict_deleted(&self, series: &RoaringBitmap) -> bool {
         let mut head = self.head.lock();
         let mut index = self.index.write();
@@ -458,7 +461,7 @@ impl Shard {
         is_any
     }
 
-    /// The flush is durable: its segments replace what was set aside, in one step for readers.
+    /// Completes a durable flush: its segments replace the frozen head, atomically for readers.
     pub(crate) fn finish_flush(&self, taken: &Taken, segments: Vec<Arc<Segment>>) {
         let mut head = self.head.lock();
         head.flushing = None;
@@ -472,8 +475,8 @@ impl Shard {
         self.index.write().optimize();
     }
 
-    /// The flush failed: what was set aside goes back. Returns by how many samples and bytes memory holds less
-    /// than both together did.
+    /// Merges the frozen head back after a failed flush. Returns by how many samples and bytes the merged
+    /// head is smaller than its two parts were together.
     pub(crate) fn abort_flush(&self, taken: &Taken) -> (i64, i64) {
         let mut head = self.head.lock();
         self.notes.lock().mark_changed(&taken.notes);
@@ -489,7 +492,8 @@ impl Shard {
         (repeated + lighter, smaller + lighter * WEIGHT_BYTES)
     }
 
-    /// The samples in memory and the live segments on disk, at one moment. No flush may be running.
+    /// Takes a consistent copy of the in-memory samples, the live segments and the tombstones. No flush may
+    /// be running.
     #[expect(clippy::type_complexity, reason = "a copy and two lists")]
     pub(crate) fn copy(&self) -> (HeadCopy, Arc<Vec<Arc<Segment>>>, Arc<Vec<Arc<Tombstone>>>) {
         let head = self.head.lock();
@@ -509,7 +513,8 @@ impl Shard {
         self.head.lock().known.get(fingerprint.0).map(|known| known.ordinal)
     }
 
-    /// The first series that came after a time, or after the shard was opened; roughly.
+    /// The approximate ordinal of the first series created after `time_ms`, or after the shard was opened if
+    /// that is later.
     pub(crate) fn first_after(&self, time_ms: i64) -> u32 {
         self.head.lock().marks.first_after(time_ms)
     }
@@ -519,7 +524,8 @@ impl Shard {
         self.head.lock().next_ordinal
     }
 
-    /// Takes `count` ordinals for series that are not in memory, if all are below `end`. The first of them.
+    /// Allocates `count` ordinals for series that are not in memory, if all are below `end`. Returns the
+    /// first one.
     pub(crate) fn take_ordinals(&self, count: u32, end: u32) -> Option<u32> {
         let mut head = self.head.lock();
         let first = head.next_ordinal;
@@ -527,7 +533,7 @@ impl Shard {
         Some(first)
     }
 
-    /// Makes a segment that was not flushed from here visible to reads.
+    /// Makes an imported segment visible to reads.
     pub(crate) fn add_segment(&self, segment: Arc<Segment>) {
         let mut head = self.head.lock();
         head.lately.forget(segment.last_ms);
@@ -536,17 +542,18 @@ impl Shard {
         live.sort_unstable_by_key(|segment| segment.key);
     }
 
-    /// Samples up to this time come otherwise than by an append.
+    /// Invalidates the sums of recent writes up to `last_ms`, because samples are being added other than by
+    /// an append.
     pub(crate) fn forget_lately(&self, last_ms: i64) {
         self.head.lock().lately.forget(last_ms);
     }
 
-    /// Sums of what came lately, see [`Lately::between`].
+    /// The sums of recent writes; see [`RecentWrites::between`].
     pub(crate) fn lately(&self, start_ms: i64, end_ms: i64) -> Vec<u64> {
         self.head.lock().lately.between(start_ms, end_ms)
     }
 
-    /// Forgets everything except the ordinals that were given. No flush may be running.
+    /// Removes all data of the shard, but keeps its ordinal counters. No flush may be running.
     pub(crate) fn clear(&self) -> Cleared {
         let mut head = self.head.lock();
         let mut index = self.index.write();
@@ -568,26 +575,27 @@ impl Shard {
         !is_empty || self.index.read().len() > 0
     }
 
-    /// What is live on disk.
+    /// The live segments and tombstones.
     #[expect(clippy::type_complexity, reason = "two lists")]
     pub(crate) fn segments_and_tombstones(&self) -> (Arc<Vec<Arc<Segment>>>, Arc<Vec<Arc<Tombstone>>>) {
         let head = self.head.lock();
         (Arc::clone(&head.segments), Arc::clone(&head.tombstones))
     }
 
-    /// From now on, reads do not see what the tombstone hides.
+    /// Adds a tombstone, which hides its samples from all later reads.
     pub(crate) fn add_tombstone(&self, tombstone: Arc<Tombstone>) {
         let mut head = self.head.lock();
         head.lately.forget_present(tombstone.last_ms);
         Arc::make_mut(&mut head.tombstones).push(tombstone);
     }
 
-    /// The live segments of kept samples.
+    /// The live tier segments.
     pub(crate) fn kept_segments(&self) -> Arc<Vec<KeptSegment>> {
         Arc::clone(&self.head.lock().kept)
     }
 
-    /// Swaps segments and tombstones in one step for readers. Returns the segments that went, without those of kept samples.
+    /// Replaces segments, tier segments and tombstones, atomically for readers. Returns the removed segments,
+    /// without the tier segments.
     pub(crate) fn replace_segments(
         &self,
         (removed, added): (&[SegmentKey], Vec<Arc<Segment>>),
@@ -611,14 +619,14 @@ impl Shard {
         gone
     }
 
-    /// The series that are in memory, or left it with their rows not settled yet: their rows must stay.
+    /// The series whose rows must stay: those in memory, and those evicted since the last successful flush.
     pub(crate) fn needs_rows(&self) -> RoaringBitmap {
         let head = self.head.lock();
         &head.evicted | self.index.read().known()
     }
 
-    /// Of these series in memory, or of all of the tenant's: how many there are, their chunks in memory, and the times
-    /// of the first and of the last sample there.
+    /// Statistics of the given in-memory series, or of all of the tenant's: the series count, the number of
+    /// in-memory chunks, and the timestamps of the first and the last in-memory sample.
     pub(crate) fn figures(
         &self,
         tenant: &TenantId,
@@ -640,7 +648,7 @@ impl Shard {
         (series.len(), chunks, times)
     }
 
-    /// Whether series or samples wait for a flush, or may leave memory with it.
+    /// Whether a flush has series or samples to write, or series to evict.
     pub(crate) fn needs_flush(&self, idle: Idle) -> bool {
         let head = self.head.lock();
         head.persisted < head.next_ordinal
@@ -653,17 +661,17 @@ impl Shard {
 }
 
 impl Head {
-    /// How many bytes its samples take; the buckets of histograms roughly.
+    /// The size of the head's samples in bytes. Histogram sizes are approximate.
     fn bytes(&self) -> i64 {
         to_i64(self.samples.bytes()) + to_i64(self.histograms.weight()) * WEIGHT_BYTES
     }
 
-    /// Whether samples of the series wait for a flush.
+    /// Whether the series has unflushed samples.
     fn has_samples(&self, ordinal: u32) -> bool {
         self.samples.run(ordinal).is_some() || !self.histograms.lacks(ordinal)
     }
 
-    /// Whether samples of a time range may wait for a flush.
+    /// Whether there may be unflushed samples in a time range.
     pub(crate) fn touches(&self, range: &Range<i64>) -> bool {
         let (start, end) = (range.start, range.end - 1);
         self.flushing
@@ -674,7 +682,8 @@ impl Head {
             || self.histograms.latest().any(|(ordinal, _)| self.histograms.touches(ordinal, start, end))
     }
 
-    /// The series of which samples wait for a flush, with the time of the latest; twice if it has some of both kinds.
+    /// The series with unflushed samples, each with its latest timestamp. A series with both floats and
+    /// histograms appears twice.
     fn latest(&self) -> impl Iterator<Item = (u32, i64)> {
         let floats = self.samples.iter().filter_map(|(ordinal, run)| Some((ordinal, run.bounds()?.1)));
         floats.chain(self.histograms.latest())
@@ -686,7 +695,7 @@ impl Head {
         self.activity = activity;
     }
 
-    /// The series that are idle, and of which no samples wait for a flush.
+    /// The idle series that have no unflushed samples.
     fn idle_series(&self, index: &Index, idle: Idle) -> RoaringBitmap {
         let mut series = index.known().clone();
         self.activity.leave_idle(&mut series, idle);
@@ -708,7 +717,7 @@ impl Head {
         self.evicted |= gone;
     }
 
-    /// Adds histograms of a series. Returns how many of their times had none.
+    /// Adds histograms of a series. Returns the number of new timestamps.
     fn append_histograms(
         &mut self,
         ordinal: u32,
@@ -739,7 +748,7 @@ impl Head {
         present
     }
 
-    /// The samples of a series in memory: those that a flush is writing, and newer ones.
+    /// The in-memory buffers of a series: the one that is being flushed, then the current one.
     pub(crate) fn runs(&self, ordinal: u32) -> impl Iterator<Item = &Run> {
         let flushing = self.flushing.as_ref().and_then(|samples| samples.run(ordinal));
         flushing.into_iter().chain(self.samples.run(ordinal))

@@ -17,7 +17,7 @@ use crate::segments::past;
 
 use super::{Look, Scan, Source};
 
-/// Series whose pages are fetched together, of all days at once.
+/// The number of series whose pages are fetched together, for all days at once.
 const SERIES_TOGETHER: usize = 512;
 
 /// See `Engine::needs_archive`.
@@ -30,7 +30,7 @@ pub(crate) fn needs_archive(store: &Store, selection: &Selection) -> bool {
         })
 }
 
-/// Some pages of a day in the archive.
+/// A reader over the fetched pages of one archived day.
 pub(super) struct ArchivedSource<'a> {
     reader: SegmentReader<'a>,
     /// Includes the deletions that were not yet applied to the object.
@@ -40,8 +40,8 @@ pub(super) struct ArchivedSource<'a> {
 }
 
 impl ArchivedSource<'_> {
-    /// Adds the samples of a series. The object may lack it, for example if it was downsampled before the cluster had an archive. To be
-    /// called with ascending series.
+    /// Adds the samples of a series. The object may lack it, for example if it was downsampled before the
+    /// cluster had an archive. Series must be read in ascending order.
     pub(super) fn read(
         &mut self,
         (key, ordinal): (&SeriesKey, u32),
@@ -81,8 +81,8 @@ impl<'a> Scan<'a> {
         Ok(ArchivedSource { reader, mask: source.mask.and(tombstones), named })
     }
 
-    /// Fetches what the archive has of the next series. If it does not answer, what is kept here is read instead, and the reader learns which
-    /// time it misses.
+    /// Fetches the archived pages of the next batch of series. If the archive is unavailable, the local
+    /// downsampled data is read instead, and the result reports the missing time range.
     pub(super) fn fetch_archived(&mut self) -> Result<(), StorageError> {
         let Some(archive) = self.store.archive.get().filter(|_| self.look.is_at_all()) else { return Ok(()) };
         if self.at < self.fetched_to {

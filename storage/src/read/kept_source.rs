@@ -1,4 +1,5 @@
-//! Reads kept samples instead of all samples of a day: where a reader's windows allow it, and where nothing else is left.
+//! Reads downsampled data instead of a day's raw samples, where the query's windows allow it or where the raw
+//! samples are gone.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -12,12 +13,12 @@ use crate::segments::kept::{Kind, unknown_times};
 use crate::segments::keys::{KeptSegment, Segment, SeriesKey, Span};
 use crate::segments::mask::Mask;
 
-/// What a reader looks at.
+/// The windows that a query evaluates, and the tier that can serve them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Look {
-    /// `None`: at all samples.
+    /// `None` means that the read needs all stored samples.
     windows: Option<Windows>,
-    /// The kept samples that stand for all of them.
+    /// The tier that can replace the raw samples, if any.
     kind: Option<Kind>,
 }
 
@@ -30,13 +31,13 @@ impl Look {
         self.windows.is_some()
     }
 
-    /// Whether it looks at each sample, and not only at some times.
+    /// Whether the query explicitly needs every raw sample, including archived ones.
     pub(super) fn is_at_all(self) -> bool {
         self.windows.is_some_and(|windows| windows.figure == Some(Figure::Values))
     }
 
-    /// The kept samples to read of the segment at `at`, if they may stand for all of it. `segments` are in the order of their
-    /// windows. The first one that has a series counts.
+    /// The tier segments that may be read instead of the segment at `at`. `segments` are in window order. The
+    /// first tier segment that has a series is used.
     pub(super) fn kept_of<'a>(
         self,
         (at, segments): (usize, &[Arc<Segment>]),
@@ -45,11 +46,11 @@ impl Look {
         let day = &segments[at];
         let of_kind = |kind: Kind| KeptSegment::of_day(kept, kind, day).collect::<Vec<_>>();
         if day.is_thinned {
-            // Half-hours may be gone for some series, and still there for others.
+            // The 30-minute tier may have expired for some series but not for others.
             let kinds = Kind::by_preference(self.windows.as_ref()).into_iter().flat_map(of_kind);
             return kinds.filter(|kept| !kept.segment.ordinals.is_disjoint(&day.ordinals)).collect();
         }
-        // Late samples wait for the next merge of the day.
+        // A day with late samples is read raw until its next compaction.
         let is_of_day = |other: &&Arc<Segment>| Span::Day.first_window(other.key.window) == day.key.window;
         let (before, behind) = (segments[..at].iter().rev(), segments[at..].iter());
         let mut all = before.take_while(is_of_day).chain(behind.take_while(is_of_day));
@@ -60,18 +61,18 @@ impl Look {
     }
 }
 
-/// A cursor over the kept samples of a day, or of several.
+/// A cursor over one tier segment, which holds the downsampled data of one or several days.
 pub(super) struct KeptSource<'a> {
     look: Look,
     kept: KeptSegment,
     reader: SegmentReader<'a>,
     is_damaged: bool,
-    /// Whose samples `columns` has.
+    /// The series whose samples are in `columns`.
     series: Option<SeriesKey>,
     columns: SeriesColumns,
 }
 
-/// A series, and the day of which it is read.
+/// A series and the day to read it from.
 #[derive(Clone, Copy)]
 pub(super) struct OfDay<'a> {
     pub(super) key: &'a SeriesKey,
@@ -92,25 +93,26 @@ impl<'a> KeptSource<'a> {
         }
     }
 
-    /// Sorts some places in `all` by the periods of their tiers.
+    /// Sorts `positions` in `all` by the periods of their tiers, finest first.
     pub(super) fn finest_first(all: &[Self], places: &[usize]) -> Vec<usize> {
         let mut places = places.to_vec();
         places.sort_by_key(|at| all[*at].kept.kind.shape().resolution(0).period_ms);
         places
     }
 
-    /// Whether it reads this segment.
+    /// Whether this cursor reads the given tier segment.
     pub(super) fn is_of(&self, kept: &KeptSegment) -> bool {
         Arc::ptr_eq(&self.kept.segment, &kept.segment)
     }
 
-    /// Whether it has samples of a series.
+    /// Whether the tier segment has samples of a series.
     pub(super) fn has(&self, ordinal: u32) -> bool {
         self.kept.segment.ordinals.contains(ordinal)
     }
 
-    /// Adds what is kept of a series and day, and all samples where that is not enough: those `read_all` adds. Whether that was
-    /// possible; otherwise nothing was added. To be called with ascending series.
+    /// Adds the downsampled data of a series and day, and calls `read_all` for the raw samples where that is
+    /// not enough. Returns `false`, and adds nothing, if the tier cannot serve the day. Series must be read
+    /// in ascending order.
     pub(super) fn read(
         &mut self,
         OfDay { key, day, .. }: OfDay<'_>,
@@ -144,7 +146,8 @@ impl<'a> KeptSource<'a> {
         Ok(true)
     }
 
-    /// Adds what is kept of a series and day, of which nothing else is left. Whether it has the day: joined days may lack some.
+    /// Adds the downsampled data of a series for a day without raw samples. Returns whether this segment has
+    /// the day, because a compacted tier segment may lack some days.
     pub(super) fn read_thinned(
         &mut self,
         OfDay { key, ordinal, day, mask }: OfDay<'_>,
@@ -157,7 +160,8 @@ impl<'a> KeptSource<'a> {
         self.load(key, range)?;
         let Some(unknown) = self.unknown_times(day) else { return Ok(false) };
         let shape = self.kept.kind.shape();
-        // Who looks between two kept samples sees at least the first one of the period, and so learns that there were others.
+        // A query between two retained samples gets at least the first sample of the period, which shows that
+        // samples were omitted.
         let seen_from = match self.look.windows {
             Some(_) => shape.around(*range.start(), *range.start()).0,
             None => *range.start(),
@@ -187,7 +191,7 @@ impl<'a> KeptSource<'a> {
         Ok(true)
     }
 
-    /// See [`unknown_times`]. `None` if the series has no kept samples on the day.
+    /// See [`raw_range_needed`]. Returns `None` if the series has no downsampled data on the day.
     fn unknown_times(&self, day: &Segment) -> Option<Option<Option<(i64, i64)>>> {
         let (start, end) = (day.key.window.start(), day.end());
         let SeriesColumns { timestamps, left_out, histograms, .. } = &self.columns;
@@ -201,14 +205,14 @@ impl<'a> KeptSource<'a> {
         let mut of_day = of_day.filter(|(timestamps, ..)| !timestamps.is_empty());
         let first = of_day.next()?;
         if of_day.next().is_some() {
-            // On the day on which a series changes to histograms, nothing is known of the samples between.
+            // On the day on which a series changes to histograms, the omitted samples cannot be described.
             return Some(None);
         }
         let windows = self.look.windows.as_ref();
         Some(windows.and_then(|windows| unknown_times(self.kept.kind.shape(), windows, (start, end), first)))
     }
 
-    /// Reads what there is of a series, once for all days.
+    /// Loads the downsampled data of a series, once for all days.
     fn load(&mut self, key: &SeriesKey, range: &RangeInclusive<i64>) -> Result<(), StorageError> {
         if self.series.as_ref() == Some(key) {
             return Ok(());
@@ -221,7 +225,7 @@ impl<'a> KeptSource<'a> {
         Ok(())
     }
 
-    /// Adds the kept samples of a time range, both ends included.
+    /// Adds the retained samples of a time range, both ends included.
     fn add(&self, first: i64, last: i64, columns: &mut SeriesColumns) {
         let within = |timestamps: &[i64]| {
             let from = timestamps.partition_point(|time| *time < first);

@@ -1,10 +1,10 @@
 //! Detects that the database lost synced writes, with a counter in a file outside of it.
 //!
-//! If the end of its log or manifest is missing, RocksDB assumes a power cut and continues without it: segments,
-//! tombstones or series would be lost silently. So each synced write has a number, which it stores in a row of
-//! `meta`, and which goes into a separate file after the write returned. If the row is behind the file, the
-//! database has lost durable data. The file is synced only when the engine is closed: it may lag behind, but is
-//! never ahead.
+//! If the end of its WAL or manifest is missing, RocksDB assumes a power cut and continues without it, so
+//! segments, tombstones or series would be lost silently. Each synced write therefore has a number, which it
+//! stores in a row of `meta`, and which goes into a separate file after the write returned. If the row has a
+//! lower number than the file, the database has lost durable data. The file is synced only when the engine is
+//! closed: it may lag behind, but is never ahead.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
@@ -27,10 +27,10 @@ use crate::wire::Reader;
 const MAGIC: &[u8; 8] = b"SATRNDUR";
 const BYTES: usize = 20;
 
-/// The synced writes of one database.
+/// The counter of one database's synced writes.
 #[derive(Debug)]
 pub(super) struct Writes {
-    /// What the file said when the database was opened; 0: nothing.
+    /// The number in the file when the database was opened; 0 if there was none.
     noted: u64,
     state: Mutex<State>,
 }
@@ -39,12 +39,13 @@ pub(super) struct Writes {
 struct State {
     /// Number of the last write.
     last: u64,
-    /// `None` in a database that is only read.
+    /// `None` for a read-only database.
     file: Option<File>,
     path: PathBuf,
 }
 
-/// Refuses to create a new database in the place of an old one. RocksDB would do that if `CURRENT` is missing.
+/// Returns an error if a new database would be created in place of an old one. RocksDB would do that if
+/// `CURRENT` is missing.
 pub(super) fn refuse_a_new_database(path: &Path) -> Result<(), StorageError> {
     let current = path.join("CURRENT");
     let has_log = || {
@@ -63,7 +64,7 @@ fn note_path(database: &Path) -> PathBuf {
 }
 
 impl Writes {
-    /// Of the database in `path`, whose folder is beside the file.
+    /// Opens the counter of the database in `path`. Its file is next to the database's directory.
     pub(super) fn open(path: &Path) -> Result<Self, StorageError> {
         let mut writes = Self::open_read_only(path);
         let path = note_path(path);
@@ -72,7 +73,7 @@ impl Writes {
         Ok(writes)
     }
 
-    /// As [`Writes::open`]; there must be no writes.
+    /// Like [`WriteCounter::open`], for a database that is never written.
     pub(super) fn open_read_only(path: &Path) -> Self {
         let path = note_path(path);
         let noted = fs::read(&path).ok().and_then(|bytes| decode(&bytes)).unwrap_or(0);
@@ -93,7 +94,7 @@ impl Writes {
         Ok(())
     }
 
-    /// Gives the next number to `write`, and notes it if that succeeds.
+    /// Passes the next number to `write`, and saves it if the write succeeds.
     pub(super) fn number(
         &self,
         write: impl FnOnce(u64) -> Result<(), StorageError>,
@@ -106,14 +107,14 @@ impl Writes {
         Ok(())
     }
 
-    /// Makes the note durable.
+    /// Syncs the file.
     pub(super) fn sync(&self) {
         self.state.lock().warn_of(File::sync_all);
     }
 }
 
 impl State {
-    /// The file is only a safeguard: without it, the database is as good as before.
+    /// Runs `act` on the file and only logs its errors, because the file is just a safeguard.
     fn warn_of(&self, act: impl FnOnce(&File) -> io::Result<()>) {
         if let Some(Err(error)) = self.file.as_ref().map(act) {
             let file = self.path.display();
@@ -174,7 +175,7 @@ mod tests {
         again.check(3).expect("the note lags");
         let text = again.check(1).expect_err("one is lost");
         assert!(text.contains("write 1") && text.contains("2 writes were synced"), "{text}");
-        // A database that was never opened, and one that is gone.
+        // Check a database that was never opened, and one that was removed.
         refuse_a_new_database(&dir.path().join("elsewhere/rocks")).expect("new");
         assert!(matches!(refuse_a_new_database(&path), Err(StorageError::Corrupt { .. })));
     }

@@ -1,4 +1,4 @@
-//! Rows of the `index` family: reading and writing them.
+//! Reads and writes the rows of the `index` column family.
 
 use roaring::RoaringBitmap;
 use rocksdb::{
@@ -11,12 +11,12 @@ use crate::error::StorageError;
 use crate::segments::day_rows;
 use crate::segments::keys::SeriesRow;
 
-/// Rows are written in batches of about this size: the series of a busy window are many.
+/// Rows are written in batches of about this size, because a busy window has many series.
 const BATCH_BYTES: usize = 4 << 20;
-/// Rows to walk over before seeking: a step costs a fraction of a seek.
+/// Maximum number of rows to step over before seeking. A step costs a fraction of a seek.
 const STEPS_MAX: u32 = 8;
 
-/// What to write to `index`.
+/// One write to the `index` column family.
 #[derive(Debug)]
 pub(crate) enum IndexWrite {
     /// Adds ordinals to a day's row.
@@ -28,7 +28,7 @@ pub(crate) enum IndexWrite {
     DeleteRange(Vec<u8>, Vec<u8>),
 }
 
-/// The rows as they were at one moment.
+/// A RocksDB snapshot of the rows.
 pub(crate) struct RowsThen<'a>(SnapshotWithThreadMode<'a, DB>);
 
 /// The merge operator of the family.
@@ -65,7 +65,7 @@ impl Rocks {
         }
     }
 
-    /// The ordinals of one row of a day; none if it is not there.
+    /// The ordinals in one row of a day. Empty if the row does not exist.
     pub(crate) fn day_row(&self, key: &[u8]) -> Result<RoaringBitmap, StorageError> {
         let row = self.db.get_pinned_cf_opt(self.family(INDEX), key, &read_options());
         match row.map_err(|e| self.error("read", e))? {
@@ -74,8 +74,8 @@ impl Rocks {
         }
     }
 
-    /// Gives the rows with keys from `from` to before `end` to `each`, with a way to decode their ordinals,
-    /// until it returns false. It returns `None` for a damaged row.
+    /// Calls `each` for the rows with keys from `from` (inclusive) to `end` (exclusive), with a function that
+    /// decodes their ordinals. `each` returns `Some(false)` to stop, and `None` for a corrupt row.
     pub(crate) fn each_day_row(
         &self,
         from: &[u8],
@@ -95,7 +95,7 @@ impl Rocks {
         Ok(())
     }
 
-    /// Gives the rows of these series to `each`, ascending. Those without a row are left out.
+    /// Calls `each` with the rows of these series, ascending. Series without a row are skipped.
     pub(crate) fn series_rows(
         &self,
         shard: ShardId,
@@ -108,12 +108,12 @@ impl Rocks {
         self.read_series_rows(options, shard, ordinals, each)
     }
 
-    /// The rows as they are now, whatever is written later.
+    /// Takes a snapshot of the rows, which later writes do not affect.
     pub(crate) fn rows_now(&self) -> RowsThen<'_> {
         RowsThen(self.db.snapshot())
     }
 
-    /// [`Rocks::series_rows`] as they were then.
+    /// Like [`Rocks::series_rows`], but reads from a snapshot.
     pub(crate) fn series_rows_then(
         &self,
         then: &RowsThen<'_>,
@@ -166,7 +166,7 @@ impl Rocks {
 
 #[cfg(test)]
 impl Rocks {
-    /// The days of which the shard has rows.
+    /// The days for which the shard has rows.
     pub(crate) fn days(&self, shard: ShardId) -> std::collections::BTreeSet<day_rows::Day> {
         let mut days = std::collections::BTreeSet::new();
         let rows = self.db.iterator_cf_opt(self.family(INDEX), read_options(), IteratorMode::Start);
@@ -191,7 +191,7 @@ mod tests {
             let row = |key: u32| IndexWrite::Put(key.to_be_bytes().to_vec(), round.to_be_bytes().to_vec());
             rocks.write_index((0..100_000).map(row)).expect("written");
             rocks.db.flush_cf(rocks.family(INDEX)).expect("flushed");
-            // All files become one.
+            // Compact all files into one.
             rocks.db.compact_range_cf(rocks.family(INDEX), None::<&[u8]>, None::<&[u8]>);
             rocks.day_row(&7_u32.to_be_bytes()).expect_err("it is no day row, but it was read");
             cached.push(rocks.cache_bytes());

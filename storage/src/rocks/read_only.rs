@@ -1,4 +1,4 @@
-//! A second, read-only handle on the same files.
+//! A second, read-only handle on a RocksDB database, for verification and inspection.
 //!
 //! It sees the database as of its opening, through its own small cache, so all data comes from the files. It
 //! takes no lock, so files may be removed while it reads them.
@@ -12,21 +12,21 @@ use super::{DATA, FAMILIES, INDEX, Rocks, Writes, data_options, database_options
 use crate::error::StorageError;
 use crate::segments::keys::{SegmentKey, Window};
 
-/// Cache for indexes of table files, mostly.
+/// Size of the block cache, which mostly holds indexes of table files.
 const CACHE_BYTES: usize = 8 << 20;
 const OPEN_FILES_MAX: i32 = 256;
 
 /// A table file with samples.
 #[derive(Clone, Debug)]
 pub(crate) struct DataFile {
-    /// Its name in the database's folder.
+    /// The file's name in the database's directory.
     pub(crate) name: String,
     /// Window and number of its segments.
     pub(crate) segment: (Window, u64),
     pub(crate) bytes: u64,
 }
 
-/// Bytes of table files by what is in them.
+/// Total size of the table files, by content.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TableBytes {
     pub(crate) data: u64,
@@ -90,7 +90,7 @@ impl Rocks {
         Ok(bytes)
     }
 
-    /// Gives all rows of `index` to `each`, which returns `None` for one that is damaged.
+    /// Calls `each` for every row of `index`. `each` returns `None` for a corrupt row.
     pub(crate) fn each_index_row(
         &self,
         each: impl FnMut(&[u8], &[u8]) -> Option<()>,

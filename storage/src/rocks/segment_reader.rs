@@ -1,4 +1,4 @@
-//! Reading the pages of one segment, in ascending order of series.
+//! Reads the pages of one segment, in ascending order of series.
 
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
@@ -15,14 +15,14 @@ use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span};
 use crate::segments::mask::Mask;
 use crate::segments::page::Page;
 
-/// Pages to walk over before seeking: a step costs a fraction of a seek.
+/// Maximum number of pages to step over before seeking. A step costs a fraction of a seek.
 const STEPS_MAX: usize = 2;
 
 /// A cursor over one segment's pages.
 pub(crate) struct SegmentReader<'a> {
     rocks: &'a Rocks,
     segment: SegmentKey,
-    /// The first millisecond after its span.
+    /// The first millisecond after the segment's span.
     end: i64,
     rows: Rows<'a>,
     place: Place,
@@ -32,19 +32,19 @@ pub(crate) struct SegmentReader<'a> {
     bytes_read: u64,
 }
 
-/// Where its pages come from.
+/// The source of a reader's pages.
 enum Rows<'a> {
     Table(DBRawIterator<'a>),
     Archive(ArchivedPages),
 }
 
-/// Pages of a day that is not on this disk any more, by their keys in the archive.
+/// Pages of a day that is no longer on this disk, by their keys in the archive.
 struct ArchivedPages {
     pages: Arc<ArchivedRows>,
     at: usize,
 }
 
-/// The end of a key in `data`, which the archive's keys have, too: series and part.
+/// Length of the key suffix that `data` and the archive have in common: series and part.
 const PLACE_BYTES: usize = SeriesKey::BYTES + 2;
 
 impl Rows<'_> {
@@ -90,32 +90,32 @@ impl Rows<'_> {
 /// One chunk of a series on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkInfo {
-    /// How its values are encoded: the class in `docs/codec-format.md`, or `histograms`.
+    /// The encoding of the values: the class in `docs/codec-format.md`, or `histograms`.
     pub codec: &'static str,
     /// Number of samples.
     pub samples: usize,
-    /// Time of the first, in milliseconds.
+    /// Timestamp of the first sample, in milliseconds.
     pub first_ms: i64,
-    /// Time of the last, in milliseconds.
+    /// Timestamp of the last sample, in milliseconds.
     pub last_ms: i64,
     /// Bytes of the values; the times are shared between series.
     pub value_bytes: usize,
 }
 
-/// What comes of the blocks that are read.
+/// Whether the blocks that a read loads go into the block cache.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Blocks {
-    /// They are likely to be read again soon: they go to the cache.
+    /// The blocks are likely to be read again soon, so they are cached.
     ReadAgain,
-    /// They are not, and the cache keeps what it has.
+    /// The blocks are not cached, so they displace nothing.
     ReadOnce,
 }
 
-/// Where the cursor is.
+/// The position of the cursor.
 #[derive(Clone, Copy, PartialEq)]
 enum Place {
     BeforeFirst,
-    /// At this chunk of the page that is parsed; may be one behind the last.
+    /// At this chunk of the parsed page; may be one past the last.
     Chunk(usize),
     End,
 }
@@ -130,7 +130,7 @@ impl Rocks {
         self.reader_of(segment, Rows::Table(self.db.raw_iterator_cf_opt(self.family(DATA), options)))
     }
 
-    /// A reader of some pages that an archive has of a segment (`exchange/archived.rs`), ascending.
+    /// A reader of some archived pages of a segment (`exchange/archived.rs`). The pages must be ascending.
     pub(crate) fn archived_reader(&self, segment: &Segment, pages: Arc<ArchivedRows>) -> SegmentReader<'_> {
         self.reader_of(segment, Rows::Archive(ArchivedPages { pages, at: 0 }))
     }
@@ -151,8 +151,8 @@ impl Rocks {
 }
 
 impl SegmentReader<'_> {
-    /// Adds the samples of `series` in `range` (milliseconds) that `mask` leaves to `columns`, chunk after chunk. To
-    /// be called with ascending series, of which the segment's row says that they are here.
+    /// Adds the samples of `series` in `range` (milliseconds) that `mask` does not hide to `columns`. Series
+    /// must be read in ascending order, and the segment's row must list them.
     pub(crate) fn read(
         &mut self,
         series: &SeriesKey,
@@ -165,13 +165,14 @@ impl SegmentReader<'_> {
         self.each_chunk(series, |reader, at| reader.add(at, range, masked, columns))
     }
 
-    /// Whether a page has `series`, or one with the same shortened key. To be called with ascending series.
+    /// Whether a page has `series`, or one with the same shortened key. Series must be looked up in ascending
+    /// order.
     pub(crate) fn finds(&mut self, series: &SeriesKey) -> Result<bool, StorageError> {
         Ok(self.find(series)?.is_some())
     }
 
-    /// Adds what is kept of `series` on the days of `range` at least, with the figure that is wanted, chunk after chunk. To be called as
-    /// [`SegmentReader::read`].
+    /// Adds the downsampled data of `series` for at least the days of `range`, with the requested aggregate.
+    /// Has the same preconditions as [`SegmentReader::read`].
     pub(crate) fn read_kept(
         &mut self,
         (series, range): (&SeriesKey, &RangeInclusive<i64>),
@@ -190,7 +191,8 @@ impl SegmentReader<'_> {
         })
     }
 
-    /// Gives the chunks of what is kept of `series` to `each`. To be called as [`SegmentReader::read`].
+    /// Passes the downsampled chunks of `series` to `each`. Has the same preconditions as
+    /// [`SegmentReader::read`].
     pub(crate) fn copy_chunks(
         &mut self,
         series: &SeriesKey,
@@ -205,14 +207,14 @@ impl SegmentReader<'_> {
         })
     }
 
-    /// Goes through the chunks of `series`.
+    /// Calls `each` for every chunk of `series`.
     fn each_chunk(
         &mut self,
         series: &SeriesKey,
         mut each: impl FnMut(&mut Self, usize) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let Some(mut at) = self.find(series)? else {
-            // Leaving it out would be a silent hole.
+            // Skipping the series would lose data silently.
             return Err(self.damaged("a series is missing"));
         };
         loop {
@@ -240,7 +242,7 @@ impl SegmentReader<'_> {
         self.bytes_read
     }
 
-    /// Describes the chunks of `series` one by one. To be called as [`SegmentReader::read`].
+    /// Describes each chunk of `series`. Has the same preconditions as [`SegmentReader::read`].
     pub(crate) fn describe(
         &mut self,
         series: &SeriesKey,
@@ -265,7 +267,7 @@ impl SegmentReader<'_> {
         Ok(ChunkInfo { codec, samples, first_ms: first, last_ms: last, value_bytes })
     }
 
-    /// Adds what is wanted of chunk `at`.
+    /// Adds the visible samples of chunk `at` that lie in `range`.
     fn add(
         &mut self,
         at: usize,
@@ -305,7 +307,7 @@ impl SegmentReader<'_> {
             return Ok(());
         }
         if is_next && mask.is_none() && columns.histograms.timestamps.is_empty() {
-            // The usual chunk: values are decoded to where they stay.
+            // Fast path for the usual chunk: decode the values directly into the output column.
             let times = self.page.times(at).expect("they were just decoded");
             columns.timestamps.extend_from_slice(&times[from..to]);
             let decoded = self.page.decode_values(at, from..to, &mut columns.values);
@@ -327,7 +329,7 @@ impl SegmentReader<'_> {
         Ok(())
     }
 
-    /// The first chunk of `series` in the page where the cursor is then.
+    /// Moves the cursor to the page with `series`, and returns the index of its first chunk there.
     fn find(&mut self, series: &SeriesKey) -> Result<Option<usize>, StorageError> {
         for _ in 0..STEPS_MAX {
             if let Some(found) = self.find_in_page(series) {
@@ -343,13 +345,14 @@ impl SegmentReader<'_> {
         if self.place == Place::End {
             return Ok(None);
         }
-        // Backwards (`seek_for_prev`) RocksDB would look into the file behind, which may be damaged.
+        // Seek forwards, because `seek_for_prev` would read the following file, which may be corrupt.
         self.rows.seek(&self.segment.data_key(*series, 0));
         self.load()?;
         Ok(self.find_in_page(series).flatten())
     }
 
-    /// `None`: behind this page, if anywhere; `Some(None)`: nowhere.
+    /// Searches the current page. Returns `None` if the series can only be in a later page, and `Some(None)`
+    /// if it does not exist.
     fn find_in_page(&mut self, series: &SeriesKey) -> Option<Option<usize>> {
         let Place::Chunk(from) = self.place else {
             return None;
@@ -364,7 +367,7 @@ impl SegmentReader<'_> {
         None
     }
 
-    /// Goes to the next page. Whether there is one.
+    /// Moves to the next page. Returns whether there is one.
     fn step(&mut self) -> Result<bool, StorageError> {
         self.rows.next();
         self.load()

@@ -1,4 +1,4 @@
-//! Which series of a shard are kept how long.
+//! Groups the series of a shard by their retention policy.
 
 use std::collections::BTreeSet;
 
@@ -11,15 +11,16 @@ use crate::head::shard::Shard;
 use crate::segments::past;
 use crate::segments::retention::{Ladder, Retention};
 
-/// Which series of a shard are kept how long.
+/// The retention policy of each series in a shard.
 pub(crate) struct Classes {
-    /// They share no series.
+    /// The series of each non-default policy. The sets are disjoint.
     own: Vec<(Ladder, RoaringBitmap)>,
     default: Ladder,
 }
 
 impl Classes {
-    /// Of the series with samples from one time to another. The index is asked day by day, so short times are cheap.
+    /// Classifies the series with samples from `start` to `end`. The index is queried day by day, so short
+    /// ranges are cheap.
     pub(crate) fn of(
         store: &Store,
         shard: &Shard,
@@ -41,13 +42,13 @@ impl Classes {
         Ok(Self { own, default: retention.default })
     }
 
-    /// How long a series is kept.
+    /// The retention policy of a series.
     pub(crate) fn ladder(&self, ordinal: u32) -> Ladder {
         let own = self.own.iter().find(|(_, series)| series.contains(ordinal));
         own.map_or(self.default, |(ladder, _)| *ladder)
     }
 
-    /// How long some series are kept, each time once.
+    /// The distinct retention policies of these series.
     pub(crate) fn ladders(&self, series: &RoaringBitmap) -> BTreeSet<Ladder> {
         let (mut ladders, mut others) = (BTreeSet::new(), series.len());
         for (ladder, own) in &self.own {

@@ -1,5 +1,6 @@
-//! The rows of the `index` family that list, day by day, the series of each label. Queries use them to find
-//! series that are not in memory. `docs/data-format.md` shows the same table.
+//! Format of the disk index: the rows of the `index` column family that list the series of each label pair
+//! per day. Queries use them to find series that are not in memory. `docs/data-format.md` shows the same
+//! table.
 //!
 //! | key field | bytes | content |
 //! |---|---|---|
@@ -10,9 +11,10 @@
 //! | 0 | 1 | no name contains it |
 //! | `a`, or `p` and a label pair | | all series of the tenant; or those with this pair |
 //!
-//! A label pair is the name, each byte 0 followed by 255; 0 and 1; the value as it is. So the rows of a name are
-//! neighbours, in the order of their values. The row's value is a roaring bitmap of ordinals in its portable
-//! serialisation. Writing one adds to what is there (RocksDB's merge operator), so a flush reads nothing.
+//! A label pair is encoded as the name, with each byte 0 followed by 255; the bytes 0 and 1; and the
+//! unmodified value. So the rows of a name are adjacent, in the order of their values. The row's value is a
+//! roaring bitmap of ordinals in its portable serialisation. A write adds to the existing bitmap through
+//! RocksDB's merge operator, so a flush reads nothing.
 
 use roaring::RoaringBitmap;
 use saturn_model::{ShardId, TenantId};
@@ -35,7 +37,7 @@ impl Day {
         Self(number.cast_unsigned() ^ 1 << 31)
     }
 
-    /// The keys of one shard's rows of the day: the first, and one behind the last.
+    /// The key range of one shard's rows for the day: the first key, and an exclusive upper bound.
     pub(crate) fn range(self, shard: ShardId) -> (Vec<u8>, Vec<u8>) {
         let from = self.prefix(shard);
         // Tenants' names do not contain the byte 255.
@@ -78,7 +80,7 @@ impl DayRows {
         [self.prefix.as_slice(), &[ALL]].concat()
     }
 
-    /// The key of a pair's row; of an empty value, what all keys of the label begin with.
+    /// The key of a pair's row. With an empty value, this is the common prefix of all keys of the label.
     pub(crate) fn pair(&self, name: &str, value: &str) -> Vec<u8> {
         let mut key = Vec::with_capacity(self.prefix.len() + name.len() + value.len() + 8);
         key.extend_from_slice(&self.prefix);
@@ -94,12 +96,12 @@ impl DayRows {
         key
     }
 
-    /// What all keys of pairs begin with.
+    /// The common prefix of all keys of pairs.
     pub(crate) fn pairs(&self) -> Vec<u8> {
         [self.prefix.as_slice(), &[PAIR]].concat()
     }
 
-    /// Name and value of a key of these rows. `None` if it is none.
+    /// Parses the name and value of a pair's key. Returns `None` if the key is not one of these rows.
     pub(crate) fn read_pair(&self, key: &[u8]) -> Option<(String, String)> {
         let rest = key.strip_prefix(self.prefix.as_slice())?.strip_prefix(&[PAIR])?;
         let mut name = Vec::new();
@@ -123,7 +125,7 @@ impl DayRows {
     }
 }
 
-/// The first key behind all keys that begin with `prefix`, which is not all 255s.
+/// The first key after all keys that begin with `prefix`, which must not be all 255s.
 pub(crate) fn behind(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while end.pop_if(|last| *last == u8::MAX).is_some() {}
@@ -143,7 +145,7 @@ pub(crate) fn decode(value: &[u8]) -> Option<RoaringBitmap> {
     RoaringBitmap::deserialize_from(value).ok()
 }
 
-/// The merge operator: everything that any of the values holds. `None` if one is damaged.
+/// The merge operator: the union of all bitmaps. Returns `None` if one is corrupt.
 pub(crate) fn union<'a>(values: impl Iterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
     let mut all = RoaringBitmap::new();
     for value in values {

@@ -1,7 +1,7 @@
-//! The state of each day of a shard on this node. It follows from the live segments, so it needs no record of its own.
+//! The state of each day of a shard on this node. It is derived from the live segments, so it is not stored.
 //!
-//! Whether a day is in the archive is not part of it: the shard's Raft group knows that. Neither is the reason why a day was downsampled,
-//! because nothing depends on it.
+//! The state does not say whether a day is in the archive, because the shard's Raft group records that. Nor
+//! does it say why a day was downsampled, because nothing depends on that.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,15 +17,17 @@ use crate::segments::keys::{KeptSegment, Scope, Segment, SegmentKey, Span, Windo
 /// The state of one day of a shard on a node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DayState {
-    /// Its first millisecond.
+    /// The first millisecond of the day.
     pub start: TimestampMs,
-    /// The 2 h windows that may have raw samples, each with a number that changes whenever its samples may have.
+    /// The 2 h windows that may have raw samples, each with a version that changes whenever its samples may
+    /// have changed.
     pub raw_windows: BTreeMap<TimestampMs, u64>,
-    /// Whether one compaction has made all of its raw segments, and their downsampled data. Only then can raw samples be dropped.
+    /// Whether one compaction wrote all raw segments of the day and their downsampled data. Only then can raw
+    /// samples be dropped.
     pub is_compacted: bool,
     /// Whether some series have only downsampled data.
     pub is_downsampled: bool,
-    /// A number that changes whenever the day's samples may have.
+    /// A version that changes whenever the day's samples may have changed.
     pub version: u64,
 }
 
@@ -63,7 +65,8 @@ pub(crate) fn is_compacted(day: &[Arc<Segment>], kept: &[KeptSegment]) -> bool {
     day.iter().all(|segment| segment.span == Span::Day) && !has_unsettled_days(day, kept)
 }
 
-/// Whether an import left a segment of the whole day that lacks downsampled data, or whose series are also in a downsampled one.
+/// Whether an import left a raw day segment that lacks downsampled data, or whose series are also in a
+/// downsampled segment.
 pub(crate) fn has_unsettled_days(day: &[Arc<Segment>], kept: &[KeptSegment]) -> bool {
     let downsampled = || day.iter().filter(|segment| segment.is_thinned);
     day.iter().filter(|segment| segment.span == Span::Day && !segment.is_thinned).any(|raw| {
@@ -72,12 +75,13 @@ pub(crate) fn has_unsettled_days(day: &[Arc<Segment>], kept: &[KeptSegment]) -> 
     })
 }
 
-/// Whether raw samples have come for a downsampled day since its last compaction.
+/// Whether a downsampled day has received raw samples since its last compaction.
 pub(crate) fn has_late_samples(day: &[Arc<Segment>], kept: &[KeptSegment]) -> bool {
     day.iter().any(|segment| segment.is_thinned) && !is_compacted(day, kept)
 }
 
-/// Takes series out of downsampled segments. Returns the segments that change, and their replacements.
+/// Removes series from downsampled segments. Returns the keys of the segments that change, and their
+/// replacements.
 pub(crate) fn without_series(
     downsampled: &[Arc<Segment>],
     gone: &RoaringBitmap,
@@ -90,7 +94,7 @@ pub(crate) fn without_series(
     )
 }
 
-/// The segments of a day of which only downsampled data is left.
+/// The segments of a day that have only downsampled data left.
 pub(crate) fn downsampled_of(segments: &[Arc<Segment>], day: Window) -> Vec<Arc<Segment>> {
     segments.iter().filter(|segment| segment.is_thinned && segment.key.window == day).cloned().collect()
 }

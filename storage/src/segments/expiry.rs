@@ -1,20 +1,23 @@
-//! Retention: files go when all that they have is too old.
+//! Enforces retention: removes files once all their data has expired.
 //!
-//! Merges write series that are kept for different times into different files (`merge.rs`). So nothing is rewritten to drop old
-//! samples. Time is kept by whole days (UTC); by whole 2 h windows if nothing is kept for two days.
+//! Compaction writes series with different retention policies into different files (`compaction.rs`), so
+//! nothing is rewritten to drop old samples. Data expires by whole days (UTC), or by whole 2 h windows if no
+//! retention reaches two days.
 //!
-//! * If nothing of a day is kept any more, its segment goes, and what was kept of it.
-//! * If a few of its samples are kept for longer (`kept.rs`), the segment becomes *thinned*: its file goes, and its row in `meta`
-//!   stays, so that its series are found. That waits until a merge has made the day's kept samples.
-//! * If times were changed since the merge, a day can have series of which only some are too old. It is merged again, which
-//!   parts them.
+//! - If a day has expired in all tiers, its segment and its downsampled data are removed.
+//! - If its downsampled data has a longer retention (`downsampling.rs`), the segment becomes a *downsampled*
+//!   segment: its file is removed, and its row in `meta` stays, so that its series can be found. This waits
+//!   until a compaction has written the day's downsampled data.
+//! - If the retention changed since the compaction, only some series of a day may have expired. The day is
+//!   then compacted again, which separates them.
+//! - A day is downsampled only once a quorum of its replicas agrees on it. If there is an archive, raw
+//!   samples are dropped only after they were read back from it (`exchange/verification.rs`). If disks fill
+//!   up, archived days can be evicted early.
+//! - A day that cannot be compacted, because it is corrupt or too dense, keeps its raw samples until all of
+//!   its tiers have expired.
 //!
-//! * A day is downsampled only once a quorum of its replicas agrees on it. If there is an archive, raw samples are dropped only after they were read
-//!   back from it (`exchange/verified.rs`). If disks get full, archived days can be evicted early.
-//! * A day that cannot be compacted, because it is damaged or too dense, keeps its raw samples until all of its tiers have expired.
-//!
-//! One synced write to `meta` changes the rows; then reads see it, and then the files go, as in a merge. After a crash in between, the
-//! next start removes the files.
+//! One synced write to `meta` changes the rows; then reads see the change, and then the files are removed, as
+//! in a compaction. After a crash in between, the next startup removes the files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,14 +34,15 @@ use crate::segments::keys::{KeptSegment, Scope, Segment, SegmentKey, Span, Windo
 use crate::segments::live::{Replacement, SegmentChange, apply, change, commit, sweep};
 use crate::segments::retention::{Cutoffs, Ladder, Retention, Settled};
 
-/// The scopes of shards that wait for a check, and whether that includes the agreement of the replicas.
+/// The scopes of shards that are waiting for verification, and whether that includes the agreement of the
+/// replicas.
 type Unchecked = BTreeMap<(ShardId, Scope), bool>;
 
-/// Drops what is not kept any more at `now_ms`.
+/// Drops the data that has expired at `now_ms`.
 pub(crate) fn expire(store: &Store, now_ms: i64) -> Result<(), StorageError> {
     let mut unchecked = Unchecked::new();
     drop_expired(store, now_ms, &mut unchecked)?;
-    // Late samples are folded into a downsampled day once the archive has them.
+    // Late samples are merged into a downsampled day once the archive has them.
     for shard in store.all_shards() {
         let ((segments, _), kept) = (shard.segments_and_tombstones(), shard.kept_segments());
         for (scope, _) in days::by_day(&segments).filter(|(_, day)| days::has_late_samples(day, &kept)) {
@@ -79,13 +83,14 @@ fn drop_expired(store: &Store, now_ms: i64, unchecked: &mut Unchecked) -> Result
     sweep(store)
 }
 
-/// From when on which samples of a shard are kept, for each ladder.
+/// The expiry cutoffs of a shard, for each retention policy.
 fn all_cutoffs(store: &Store, shard: &Shard, retention: &Retention, now_ms: i64) -> Vec<Cutoffs> {
     let ladders = retention.ladders();
     ladders.iter().map(|ladder| cutoffs(store, shard, retention, (ladder, now_ms))).collect()
 }
 
-/// Samples go early only into an archive that keeps them as long as they would be kept here.
+/// The cutoffs of one policy in a shard. Early eviction applies only if the archive's retention is at least
+/// as long as the local one.
 fn cutoffs(store: &Store, shard: &Shard, retention: &Retention, (ladder, now_ms): (&Ladder, i64)) -> Cutoffs {
     let cutoffs = retention.cutoffs(ladder, now_ms);
     let is_long_enough = |kept| ladder.samples.is_some_and(|wanted| wanted <= kept);
@@ -97,7 +102,7 @@ fn cutoffs(store: &Store, shard: &Shard, retention: &Retention, (ladder, now_ms)
     }
 }
 
-/// Shards in which something may have become too old since the last round.
+/// The shards in which data may have expired since the last round.
 pub(crate) fn unsettled(store: &Store, retention: &Retention, now_ms: i64) -> Vec<Arc<Shard>> {
     let ladders = retention.ladders();
     let cutoffs: BTreeSet<Cutoffs> = ladders.iter().map(|ladder| retention.cutoffs(ladder, now_ms)).collect();
@@ -113,7 +118,7 @@ pub(crate) fn unsettled(store: &Store, retention: &Retention, now_ms: i64) -> Ve
     shards
 }
 
-/// Takes out what is too old. Returns how many segments were dropped, or thinned.
+/// Removes expired segments. Returns how many were dropped or reduced to downsampled data.
 fn drop_segments(
     store: &Store,
     retention: &Retention,
@@ -126,7 +131,7 @@ fn drop_segments(
         let (change, of_shard) = drop_of_shard(store, retention, shard, (now_ms, unchecked))?;
         changes.extend(change);
         if of_shard > 0 {
-            // The next round looks again.
+            // The next round must check this shard again.
             store.settled.lock().remove(&shard.id);
             waiting += of_shard;
         }
@@ -160,7 +165,8 @@ fn series_that_leave_early(change: &SegmentChange) -> u64 {
         .sum()
 }
 
-/// Also returns how many segments must be merged before their samples may go.
+/// Plans the removals in one shard. Also returns how many expired segments must still wait for a compaction
+/// or verification.
 fn drop_of_shard(
     store: &Store,
     retention: &Retention,
@@ -169,7 +175,7 @@ fn drop_of_shard(
 ) -> Result<(Option<SegmentChange>, i64), StorageError> {
     let (segments, _) = shard.segments_and_tombstones();
     let kept = shard.kept_segments();
-    // What may be too old, if it is of those series that are kept for the shortest time.
+    // Find the data that would have expired under the shortest retention policy.
     let all_cutoffs = all_cutoffs(store, shard, retention, now_ms);
     let may_go = |segment: &Segment, cutoff: &dyn Fn(&Cutoffs) -> i64| {
         all_cutoffs.iter().any(|cutoffs| segment.end() <= cutoff(cutoffs))
@@ -225,7 +231,8 @@ fn drop_of_shard(
     store.divided.lock().extend(divided);
     let is_old = |kept: &&KeptSegment| {
         let is_old = |ladder: &Ladder| kept.segment.end() <= retention.cutoffs(ladder, now_ms).of(kept.kind);
-        // A day that waits needs its kept samples: without them it would be merged again and again, and never be archived.
+        // A waiting day needs its downsampled data: without it, the day would be compacted repeatedly and
+        // never be archived.
         let span = kept.segment.key.window.start()..kept.segment.end();
         span.end <= times.1
             && !waiting.iter().any(|start| span.contains(start))
@@ -241,7 +248,8 @@ fn drop_of_shard(
     Ok((Some(change(store, Arc::clone(shard), replacement)), waiting))
 }
 
-/// Starts screening appends into a day. Fails if the day has samples in memory, which must be flushed and compacted first.
+/// Starts screening appends into a day. Returns `false` if the day has samples in memory, which must be
+/// flushed and compacted first.
 fn close_for_appends(store: &Store, shard: &Shard, day: Scope) -> bool {
     let mut head = shard.head.lock();
     if head.touches(&day.range()) {

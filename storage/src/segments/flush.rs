@@ -1,20 +1,20 @@
-//! Flush: from the head to table files in RocksDB, then removal of the log that it replaces.
+//! Flush: writes the head to table files in RocksDB, then removes the part of the WAL that they replace.
 //!
-//! The order is what makes it safe; a crash between any two steps loses nothing:
-//!
-//! 1. The log starts a new segment `n`: all records before it are durable, and their samples in heads.
-//! 2. Every shard's head is set aside (and stays readable).
-//! 3. New series' rows go to `index`, and the flush's number is taken for good, in one synced write.
-//! 4. Pages are written to table files, one per window, and ingested: they are durable, but no read sees them
+//! The order of steps makes it safe; a crash between any two steps loses nothing:
+//! 1. The WAL starts a new file `n`: all records before it are durable, and their samples are in the heads.
+//! 2. Every shard's head is frozen (and stays readable).
+//! 3. The rows of new series go to `index`, and the flush's number is permanently reserved, in one synced
+//!    write.
+//! 4. Pages are written to table files, one per window, and ingested. They are durable, but no read sees them
 //!    yet.
-//! 5. One synced write to `meta` makes the segments live and says that replay starts at `n`; with it go the rows of
-//!    exemplars and metadata that changed.
-//! 6. In memory, the segments replace what was set aside.
-//! 7. Log segments below `n` are removed.
+//! 5. One synced write to `meta` makes the segments live and records that replay starts at `n`. It includes
+//!    the changed rows of exemplars and metadata.
+//! 6. In memory, the segments replace the frozen heads.
+//! 7. WAL files below `n` are removed.
 //!
-//! A crash before 5 leaves table files without a `meta` row, which the next start removes. Records of `n` whose
-//! samples were also flushed are replayed into the same state. If a step fails, the data that was set aside goes
-//! back into the heads, and the next flush does everything again.
+//! A crash before step 5 leaves table files without a `meta` row, which the next startup removes. Records of
+//! `n` whose samples were also flushed are replayed into the same state. If a step fails, the frozen data
+//! goes back into the heads, and the next flush starts over.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -67,15 +67,15 @@ pub(crate) fn flush(store: &Store) -> Result<(), StorageError> {
     store.wal().check()
 }
 
-/// Flushes all shards, even if nothing is in memory: afterwards the log holds nothing of what was appended before.
-/// The caller holds the lock on the number of the next segment.
+/// Flushes all shards, even if nothing is in memory, so that the WAL holds no earlier appends afterwards. The
+/// caller holds the `next_segment` lock.
 pub(crate) fn flush_locked(store: &Store, next_segment: &mut u64) -> Result<(), StorageError> {
     store.wal().check()?;
     let replay_from = store.wal().rotate()?;
     store.failpoint("flush: log rotated")?;
     move_to_disk(store, next_segment, replay_from, Eviction::Of(store.idle()))?;
     if let Err(error) = store.wal().remove_below(replay_from) {
-        // The samples are safe twice; the next flush or start removes the files.
+        // The samples are now stored twice; the next flush or startup removes the files.
         tracing::warn!(
             error = &error as &dyn std::error::Error,
             "cannot remove old WAL files; the next flush tries again"
@@ -84,8 +84,8 @@ pub(crate) fn flush_locked(store: &Store, next_segment: &mut u64) -> Result<(), 
     Ok(())
 }
 
-/// Steps 2 to 6 of the module's description: afterwards, log segments below `replay_from` are not needed any
-/// more.
+/// Freezes the heads, writes and commits their segments, and makes them visible (steps 2 to 6). Afterwards,
+/// WAL files below `replay_from` are no longer needed.
 pub(crate) fn move_to_disk(
     store: &Store,
     next_segment: &mut u64,
@@ -93,7 +93,7 @@ pub(crate) fn move_to_disk(
     eviction: Eviction,
 ) -> Result<(), StorageError> {
     let started = Instant::now();
-    // The shards are listed only now, because a new shard may have records in the part of the log that is
+    // The shards are listed only now, because a new shard may have records in the part of the WAL that is
     // removed.
     let shards = store.all_shards();
     let taken: Vec<(Arc<Shard>, Taken)> = shards
@@ -136,7 +136,7 @@ struct Written {
     bytes: u64,
 }
 
-/// Steps 3 to 5 of the module's description.
+/// Writes the series rows and table files, and commits them (steps 3 to 5).
 fn write(
     store: &Store,
     taken: &[(Arc<Shard>, Taken)],
@@ -170,7 +170,7 @@ fn resident((shard, taken): &(Arc<Shard>, Taken)) -> Resident {
     Resident { shard: shard.id, ordinals: taken.ordinals, series: taken.resident.clone() }
 }
 
-/// The part of a run that lies in one window. Ordered like its place in the table.
+/// The samples of one series that lie in one window. Sorts by its position in the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Piece {
     window: Window,
@@ -180,7 +180,7 @@ struct Piece {
     ordinal: u32,
 }
 
-/// Cuts every run at windows.
+/// Splits the samples of every series at window boundaries.
 fn cut(taken: &[(Arc<Shard>, Taken)]) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
@@ -210,7 +210,7 @@ fn cut(taken: &[(Arc<Shard>, Taken)]) -> Vec<Piece> {
         }
     }
     pieces.sort_unstable();
-    // A series may have samples of both kinds.
+    // A series may have both floats and histograms.
     pieces.dedup();
     pieces
 }
@@ -223,7 +223,7 @@ fn window_of(timestamp: i64) -> Window {
 struct Tables {
     paths: Vec<PathBuf>,
     bytes: u64,
-    /// The rows of `meta` for what was written: one per window and shard.
+    /// The written segments, one per window and shard, as rows for `meta`.
     segments: Vec<Arc<Segment>>,
 }
 

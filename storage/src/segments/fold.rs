@@ -1,7 +1,7 @@
-//! Late samples of series that are already downsampled, in the compaction of their day.
+//! Merges late samples into already downsampled series, during the compaction of their day.
 //!
-//! After that compaction, a series is in one segment of the day. If its raw samples fill all gaps, as after a restore, it is raw again.
-//! Otherwise they are added to its downsampled data.
+//! After that compaction, a series is in one segment of the day. If its raw samples fill all gaps, as after a
+//! restore, it is raw again. Otherwise they are added to its downsampled data.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::segments::keys::{Segment, SeriesKey, Tombstone, Window};
 use crate::segments::past;
 use crate::segments::tiers::Combined;
 
-/// The downsampled series of a shard's day, and their changes in a compaction.
+/// Merges late samples into the downsampled series of one shard and day.
 pub(crate) struct Fold<'a> {
     store: &'a Store,
     shard: &'a Shard,
@@ -45,7 +45,8 @@ impl<'a> Fold<'a> {
         Ok(Self { store, shard, days, ordinals, replaced: RoaringBitmap::new(), folded: Vec::new() })
     }
 
-    /// Replaces the raw samples of a series by those that the day's raw segment must have. To be called with ascending series.
+    /// Replaces the raw samples of a series with those that belong in the day's raw segment. Series must come
+    /// in ascending order.
     pub(crate) fn apply(&mut self, key: SeriesKey, raw: &mut SeriesColumns) -> Result<(), StorageError> {
         let Some(ordinals) = self.ordinals.get(&key).filter(|_| !raw.is_empty()) else { return Ok(()) };
         let own = self.days.iter_mut().find_map(|day| Some((day.ordinal_of(ordinals.iter().copied())?, day)));

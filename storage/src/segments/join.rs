@@ -1,9 +1,11 @@
-//! Joins what is kept of days: that of 32 days becomes one segment, so that a year is a dozen places to look at.
+//! Tier compaction: combines the downsampled data of 32 days into one segment, so that a query over a year
+//! reads about a dozen segments.
 //!
-//! Where a day was merged again later, its newer kept samples count. The order is that of a
-//! merge (`merge.rs`): a number is taken for good, the table is written and ingested, and one synced write makes it live.
+//! If a day is compacted again later, its newer downsampled data takes precedence. The steps are those of a
+//! compaction (`compaction.rs`): a number is permanently reserved, the table is written and ingested, and one
+//! synced write makes it live.
 //!
-//! Deleted samples of days of which nothing else is left are removed here, too.
+//! Tier compaction also removes deleted samples from days that have no raw samples left.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,23 +30,24 @@ use crate::segments::past;
 use crate::segments::retention::{Ladder, Retention};
 use crate::segments::writer::{LazyTable, SegmentWriter};
 
-/// How long after its end a span is joined: by then its last day is merged, and most late samples are there.
+/// How long after its end a span is compacted. By then its last day is compacted, and most late samples have
+/// arrived.
 const GRACE_MS: i64 = 2 * 24 * 3_600_000;
-/// Once a span is joined, so many days must be merged again before it is joined anew.
+/// A compacted span is compacted again once more than this many of its days have newer downsampled data.
 const ANEW: usize = 8;
 
-/// What a shard has of a span of time.
+/// One shard's data in the span.
 struct Input {
     shard: Arc<Shard>,
     kept: Vec<KeptSegment>,
-    /// The merged days.
+    /// The day segments in the span.
     days: Vec<Arc<Segment>>,
     tombstones: Arc<Vec<Arc<Tombstone>>>,
 }
 
-/// One span of time.
+/// The compaction of one tier in one 32-day span.
 struct Job {
-    /// Of its first table. There is one for each ladder.
+    /// The number of the first table. There is one table per retention policy.
     number: u64,
     kind: Kind,
     window: Window,
@@ -65,7 +68,7 @@ impl Input {
         Self { shard: Arc::clone(shard), kept, days: days.collect(), tombstones }
     }
 
-    /// Whether deleted samples are here, and nowhere else.
+    /// Whether these tier segments hold deleted samples of a day without raw samples.
     fn has_deleted(&self) -> bool {
         self.days.iter().filter(|day| day.is_thinned).any(|day| {
             let mut hiding = self.tombstones.iter().filter(|tombstone| tombstone.concerns(day));
@@ -73,7 +76,8 @@ impl Input {
         })
     }
 
-    /// The thinned days, without the series of which nothing is left once this kind is joined.
+    /// Removes from the downsampled day segments the series that have no data left once this tier is
+    /// compacted.
     fn days_left(&self, kind: Kind) -> Replacement {
         let mut replacement = Replacement::default();
         let kept = self.shard.kept_segments();
@@ -95,10 +99,10 @@ impl Input {
     }
 }
 
-/// Joins what is kept of one span of time, if any is due. Without a time: where deleted samples are.
+/// Compacts one tier of one span, if any is due. Without `now_ms`, only spans with deleted samples are due.
 pub(crate) fn join_one(store: &Store, now_ms: Option<i64>) -> Result<Step, StorageError> {
     let _only_one = store.merging.lock();
-    // Regular joins can wait until a restore is over.
+    // Regular tier compactions can wait until a restore is over.
     let no_import =
         if now_ms.is_some() { store.day_imports.try_write() } else { Some(store.day_imports.write()) };
     let Some(_no_import) = no_import else { return Ok(Step::Idle) };
@@ -118,7 +122,7 @@ pub(crate) fn join_one(store: &Store, now_ms: Option<i64>) -> Result<Step, Stora
         let writers = tables.iter_mut().zip(numbers.clone()).map(writer).collect();
         match join_shard(store, &job, input, writers) {
             Err(error @ StorageError::Corrupt { .. }) => {
-                // What can be made anew, the next scrub has made anew (`live.rs`).
+                // The next scrub triggers a rebuild of the data that can be rebuilt (`live.rs`).
                 tracing::error!(
                     error = &error as &dyn std::error::Error,
                     shard = input.shard.id.0,
@@ -150,7 +154,7 @@ fn begin(store: &Store, now_ms: Option<i64>) -> Result<Option<Job>, StorageError
     let mut next_segment = store.next_segment.lock();
     store.wal().check()?;
     let (shards, mut quarantine) = (store.all_shards(), store.quarantine.lock().clone());
-    // A joined segment stands for all of its days, so each of them must be compacted first.
+    // A compacted tier segment covers all of its days, so each of them must be compacted first.
     for shard in &shards {
         let ((segments, tombstones), kept) = (shard.segments_and_tombstones(), shard.kept_segments());
         // Deletions are exact in raw samples, and the next compaction downsamples those again.
@@ -187,7 +191,7 @@ fn begin(store: &Store, now_ms: Option<i64>) -> Result<Option<Job>, StorageError
                 is_worth_it || !tombstones.is_empty() && Input::of(shard, span).has_deleted();
         }
     }
-    // All shards of a span are in the same tables, which go as a whole.
+    // All shards of a span are in the same tables, which are removed as a whole.
     let Some((span, _)) = due.into_iter().find(|(_, is_due)| *is_due) else { return Ok(None) };
     let (number, (kind, window)) = (*next_segment, span);
     let retention = store.retention();
@@ -199,7 +203,7 @@ fn begin(store: &Store, now_ms: Option<i64>) -> Result<Option<Job>, StorageError
     Ok(Some(Job { number, kind, window, retention, ladders, inputs: inputs.collect() }))
 }
 
-/// Joins what is kept of one shard.
+/// Compacts the tier data of one shard.
 fn join_shard(
     store: &Store,
     job: &Job,
@@ -253,7 +257,8 @@ fn join_shard(
         // One long chunk is read faster than many short ones.
         let mut number = 0;
         for (mut parts, of_histograms) in [(floats, false), (histograms, true)] {
-            // Neighbours from one chunk are decoded together. A later compaction may have added a day between two of its days.
+            // Adjacent parts of one chunk are decoded together. A later compaction may have added a day
+            // between two of its days.
             parts.dedup_by(|next, before| {
                 let continues =
                     Arc::ptr_eq(&next.bytes, &before.bytes) && next.range.start == before.range.end;
@@ -272,7 +277,7 @@ fn join_shard(
     writers.into_iter().map(SegmentWriter::finish_kept).collect()
 }
 
-/// Makes the joined segments live, unless something of the days has changed.
+/// Makes the new segments live, unless the input days have changed.
 fn finish(store: &Store, job: &Job, joined: Vec<Vec<Segment>>) -> Result<(), StorageError> {
     let _no_flush = store.next_segment.lock();
     let is_live = |input: &Input| {
@@ -294,7 +299,7 @@ fn finish(store: &Store, job: &Job, joined: Vec<Vec<Segment>>) -> Result<(), Sto
             let (mut joined, empty): (Vec<_>, Vec<_>) =
                 joined.into_iter().partition(|segment| !segment.ordinals.is_empty());
             if joined.is_empty() {
-                // It says that there was nothing to keep.
+                // An empty segment records that there was no data to keep.
                 joined.extend(empty.into_iter().next());
             }
             let (kept_removed, kept_added) = (input.kept.clone(), joined.into_iter().map(new).collect());

@@ -1,16 +1,19 @@
-//! Kept samples: what is left of a day's samples, for years, and which questions it answers as all of them would.
+//! Downsampling: selects the samples of a day that are retained for years, and determines which queries they
+//! answer exactly.
 //!
-//! Time is cut into periods `(end - length, end]`, and each period into *stretches*: a long one, and short ones at its end. Of each
-//! period these samples are kept: the first of each stretch, the newest two, both sides of each fall of the value, and stale
-//! markers with their neighbours. If the value falls often, as that of a gauge does, its falls are not kept.
+//! Time is divided into periods `(end - length, end]`, and each period into *intervals*: a long one, and
+//! short ones at its end. Of each period, these samples are retained: the first of each interval, the newest
+//! two, both sides of each decrease of the value, and stale markers with their neighbours. If the value
+//! decreases often, as a gauge does, its decreases are not retained.
 //!
-//! With each kept sample goes how many were left out since the one before, and what is known of those ([`Figure`]). So a window
-//! `(start, end]` that cuts no gap is known: its first and last samples are there, and the others are counted. That holds for windows
-//! that end with a period and begin with a stretch, and also for those that begin a scrape earlier. Where a window cuts a gap,
-//! the whole period is read from all samples.
+//! Each retained sample carries the number of samples omitted since the previous one, and their aggregates
+//! (`Figure`). So a window `(start, end]` that cuts no gap is exact: its first and last samples are retained,
+//! and the others are counted. That holds for windows that end with a period and begin with an interval, and
+//! also for those that begin one scrape earlier. Where a window cuts a gap, the whole period is read from the
+//! raw samples.
 //!
-//! This file does no IO and knows no segment. A sample at the first millisecond of a day belongs to the last period of the day
-//! before, but to the segments of the new day: there, it is a period of its own.
+//! This file does no IO and knows no segments. A sample at the first millisecond of a day belongs to the last
+//! period of the previous day, but to the segments of the new day, where it forms a period of its own.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -23,36 +26,37 @@ use crate::codec::{Scratch, Thinned, ThinnedPart};
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
 
-/// Falls of one period up to which both sides of each are kept.
+/// Maximum number of decreases per period for which both sides of each are retained.
 const FALLS_MAX: usize = 4;
 
-/// A series may be a counter, whatever its name, if less than one in so many of its samples is a fall.
+/// A series may be a counter, regardless of its name, if fewer than one in this many of its samples is a
+/// decrease.
 const COUNTER_FALLS_SHARE: usize = 8;
 
-/// A window that begins so shortly before a stretch is likely to begin between samples that are kept.
+/// A window that begins at most this long before an interval is likely to begin between retained samples.
 const SCRAPE_MAX_MS: i64 = MINUTE;
 
-/// How long the periods are of which samples are kept.
+/// A downsampling tier, identified by the length of its periods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Kind {
     HalfHours,
     QuarterDays,
-    /// Only of series whose ladder asks for them.
+    /// Only written for series whose retention policy enables it.
     FiveMinutes,
 }
 
-/// Periods and their stretches.
+/// The period length of a tier, and the intervals within each period.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     period_ms: i64,
-    /// How long before the end of a period its short stretches begin.
+    /// How long before the end of a period each of its short intervals begins.
     tails_ms: &'static [i64],
 }
 
 impl Kind {
-    /// In the order of their bytes.
+    /// All tiers, in the order of their stored byte values.
     pub(crate) const ALL: [Self; 3] = [Self::HalfHours, Self::QuarterDays, Self::FiveMinutes];
-    /// Those that each merged day has.
+    /// The tiers that every compacted day has.
     pub(crate) const USUAL: [Self; 2] = [Self::HalfHours, Self::QuarterDays];
 
     pub(crate) fn shape(self) -> Shape {
@@ -75,12 +79,13 @@ impl Kind {
         Self::ALL.into_iter().find(|kind| kind.to_byte() == byte)
     }
 
-    /// The number of the segment that a merge makes of this kind with the day's segment of this number.
+    /// The number of this tier's segment, which a compaction writes together with the day segment numbered
+    /// `day`.
     pub(crate) fn number(self, day: u64) -> u64 {
         day + 1 + u64::from(self.to_byte())
     }
 
-    /// Which kept samples are worth a look for a reader of these windows; `None`: all samples must be read.
+    /// The tier worth reading for a query with these windows. Returns `None` if the raw samples must be read.
     pub(crate) fn for_windows(windows: &Windows) -> Option<Self> {
         if windows.figure == Some(Figure::Values) {
             return None;
@@ -89,14 +94,15 @@ impl Kind {
         if let Some(kind) = Self::USUAL.into_iter().rev().find(suits) {
             return Some(kind);
         }
-        // Few windows read all samples at their edges only.
+        // A query with few windows needs raw samples only at their edges.
         let length = windows.last_ms.saturating_sub(windows.first_ms).saturating_add(windows.range_ms);
         let periods = length / Self::HalfHours.shape().period_ms;
         let are_few = windows.count().saturating_mul(2 * UNKNOWN_SHARE) <= periods;
         if are_few { Some(Self::HalfHours) } else { Some(Self::FiveMinutes).filter(suits) }
     }
 
-    /// All kinds, the best first, for a day whose other samples are gone: the coarsest that suit the windows, then the finest of the others.
+    /// All tiers in order of preference, for a day without raw samples: those that suit the windows, coarsest
+    /// first, then the others, finest first.
     pub(crate) fn by_preference(windows: Option<&Windows>) -> [Self; 3] {
         let windows = windows.filter(|windows| windows.figure != Some(Figure::Values));
         let mut kinds = Self::ALL;
@@ -112,39 +118,39 @@ impl Kind {
     }
 }
 
-/// If more than one in so many periods must be read as a whole, all are.
+/// If more than one in this many periods must be read raw, the whole day is.
 const UNKNOWN_SHARE: i64 = 4;
 
 impl Shape {
-    /// The end of the period that a time belongs to.
+    /// The end of the period that contains `time`.
     fn end_of(self, time: i64) -> i64 {
         time.saturating_add(self.period_ms - 1).div_euclid(self.period_ms).saturating_mul(self.period_ms)
     }
 
-    /// The first and the last time of the periods of two times.
+    /// Widens a time range to whole periods, and returns its first and last millisecond.
     pub(crate) fn around(self, first: i64, last: i64) -> (i64, i64) {
         (self.end_of(first).saturating_sub(self.period_ms - 1), self.end_of(last))
     }
 
-    /// How it is called where only these samples are left.
+    /// The resolution to report for data that exists only in this tier.
     pub(crate) fn resolution(self, until_ms: i64) -> Resolution {
         Resolution { period_ms: self.period_ms, until_ms }
     }
 
-    /// The end of the stretch before the one that a time belongs to.
+    /// The start (exclusive) of the interval that contains `time`.
     fn stretch_start(self, time: i64) -> i64 {
         let end = self.end_of(time);
         let starts = self.tails_ms.iter().rev().map(|tail| end - tail);
         starts.into_iter().find(|start| *start < time).unwrap_or(end - self.period_ms)
     }
 
-    /// Whether all windows end with periods and begin with stretches.
+    /// Whether all windows end with periods and begin with intervals.
     fn begins_stretches(self, windows: &Windows) -> bool {
         let begins = windows.range_ms.rem_euclid(self.period_ms);
         self.suits(windows) && (begins == 0 || self.tails_ms.contains(&begins))
     }
 
-    /// Whether windows end with periods, and begin with stretches or shortly before.
+    /// Whether all windows end with periods, and begin with intervals or shortly before.
     fn suits(self, windows: &Windows) -> bool {
         let begins = windows.range_ms.rem_euclid(self.period_ms);
         windows.first_ms.rem_euclid(self.period_ms) == 0
@@ -153,34 +159,37 @@ impl Shape {
     }
 }
 
-/// What is kept of one series and day.
+/// The downsampled data of one series and day, in one tier.
 #[derive(Debug, Default)]
 pub(crate) struct Kept {
     pub(crate) timestamps: Vec<i64>,
     pub(crate) thinned: Thinned,
-    /// Where the kept samples are among all.
+    /// The positions of the retained samples among the raw samples.
     places: Vec<usize>,
-    /// Places of those of one period that are no stale markers, if it has any.
+    /// The positions of the current period's samples that are not stale markers. Only filled if the period
+    /// has markers.
     real: Vec<usize>,
 }
 
 impl Kept {
-    /// Replaces the content by what is kept of these samples: those of a segment, or of a part of it that begins with a period.
-    /// `is_counter`: whether the metric is named like one, which only ever adds to what is stored.
+    /// Replaces the content by downsampling these samples: those of a segment, or of a part of it that begins
+    /// with a period. `is_counter` says whether the metric is named like a counter, which only ever adds to
+    /// the stored data.
     pub(crate) fn replace(&mut self, shape: Shape, is_counter: bool, timestamps: &[i64], values: &[f64]) {
         let falls_often = self.choose(shape, timestamps, values);
         self.thinned.values.extend(self.places.iter().map(|place| values[*place]));
         self.add_figures(is_counter, falls_often, values);
     }
 
-    /// As [`Kept::replace`], of native histograms.
+    /// Like [`DownsampledSamples::downsample`], for native histograms.
     pub(crate) fn replace_histograms(&mut self, shape: Shape, timestamps: &[i64], values: &[Arc<Histogram>]) {
         let falls_often = self.choose(shape, timestamps, values);
         self.thinned.histograms.extend(self.places.iter().map(|place| Arc::clone(&values[*place])));
         self.thinned.set_falls(falls_often);
     }
 
-    /// Puts together what was kept of several days: the floats, or the histograms. `None` if a part is damaged.
+    /// Concatenates the downsampled data of several days, either floats or histograms. Returns `None` if a
+    /// part is corrupt.
     pub(crate) fn join(&mut self, parts: &[ThinnedPart], of_histograms: bool) -> Option<()> {
         self.timestamps.clear();
         let times = parts.iter().flat_map(|part| &part.timestamps[part.range.clone()]);
@@ -188,7 +197,7 @@ impl Kept {
         self.thinned.join(parts, of_histograms, &mut Scratch::default())
     }
 
-    /// Chooses what is kept. Whether the values fall too often to keep each fall.
+    /// Selects the samples to retain. Returns whether the values decrease too often to retain each decrease.
     fn choose<T: Value>(&mut self, shape: Shape, timestamps: &[i64], values: &[T]) -> bool {
         self.places.clear();
         let (mut falls_often, mut from) = (false, 0);
@@ -208,7 +217,8 @@ impl Kept {
         falls_often
     }
 
-    /// Adds the places of what is kept of a period. Whether its value falls too often to keep each fall.
+    /// Adds the positions of the samples to retain from one period. Returns whether its value decreases too
+    /// often to retain each decrease.
     fn keep_of_period<T: Value>(
         &mut self,
         shape: Shape,
@@ -232,7 +242,7 @@ impl Kept {
         } else {
             falls += T::falls(of_period);
         }
-        // The n-th sample that is no marker.
+        // `position_of` maps n to the position of the n-th sample that is not a stale marker.
         let real_count = if is_stale { self.real.len() } else { period.len() };
         let place_of = |at: usize| if is_stale { self.real[at] } else { period.start + at };
         if real_count > 0 {
@@ -241,7 +251,7 @@ impl Kept {
             let mut from = 0;
             for tail in shape.tails_ms {
                 let mut left = real_count - from;
-                // The first behind the border, by halves.
+                // Binary search for the first sample after the boundary.
                 while left > 0 {
                     let half = left / 2;
                     if timestamps[place_of(from + half)] <= end - tail {
@@ -270,7 +280,7 @@ impl Kept {
         falls > FALLS_MAX
     }
 
-    /// Adds what is known of the samples that were left out, as far as it does not follow from the others.
+    /// Adds the aggregates of the omitted samples, unless they follow from the retained ones.
     fn add_figures(&mut self, is_counter: bool, falls_often: bool, values: &[f64]) {
         let gaps = || self.places.windows(2).filter(|pair| pair[1] - pair[0] > 1);
         let is_constant = |pair: &[usize]| values[pair[0]] == values[pair[1]];
@@ -305,20 +315,20 @@ impl Kept {
     }
 }
 
-/// Without the samples on both sides.
+/// The omitted samples of a gap, without the retained samples on both sides.
 fn left_out_of(around: &[f64]) -> &[f64] {
     &around[1..around.len() - 1]
 }
 
-/// A value of a series, as far as it matters which are kept.
+/// The properties of a sample value that determine whether it is retained.
 trait Value {
-    /// Whether it is a stale marker.
+    /// Whether the value is a stale marker.
     fn is_marker(&self) -> bool;
 
-    /// Whether it is not certain that it is at least the one before: something may be no number.
+    /// Whether the value may be lower than the previous one. This includes comparisons with NaN.
     fn falls_from(&self, before: &Self) -> bool;
 
-    /// How many of some values fall.
+    /// The number of decreases in `values`.
     fn falls(values: &[Self]) -> usize
     where
         Self: Sized,
@@ -346,7 +356,8 @@ impl Value for Arc<Histogram> {
         self.is_stale()
     }
 
-    /// Also if anything but its counts differs, or if it says so itself: the two are not compared any further.
+    /// A histogram also counts as a decrease if anything but its counts differs, or if it has a reset hint.
+    /// The two are then not compared further.
     fn falls_from(&self, before: &Self) -> bool {
         let grows = |before: f64, now: f64| before <= now;
         let is_same_layout = self.schema == before.schema
@@ -369,7 +380,8 @@ impl Value for Arc<Histogram> {
     }
 }
 
-/// How many neighbours are so. Without branches, so that several are compared at a time.
+/// Counts the adjacent pairs that satisfy the predicate. It has no branches, so that several pairs are
+/// compared at a time.
 fn count_pairs(values: &[f64], is_so: impl Fn(f64, f64) -> bool) -> usize {
     values
         .iter()
@@ -377,7 +389,7 @@ fn count_pairs(values: &[f64], is_so: impl Fn(f64, f64) -> bool) -> usize {
         .fold(0, |count, (before, value)| count + usize::from(is_so(*before, *value)))
 }
 
-/// A sum and what rounding took from it.
+/// A compensated sum: the running total and its rounding error.
 #[derive(Clone, Copy, Default)]
 struct Sum {
     sum: f64,
@@ -393,7 +405,7 @@ impl Sum {
     }
 }
 
-/// With compensation. Several sums wait for each other less than one.
+/// Sums with error compensation. Four independent sums have shorter dependency chains than one.
 fn sum(values: &[f64]) -> f64 {
     let mut sums = [Sum::default(); 4];
     let (several, rest) = values.as_chunks::<4>();
@@ -410,8 +422,9 @@ fn sum(values: &[f64]) -> f64 {
     if corrected.is_nan() { total.sum } else { corrected }
 }
 
-/// The time from which to which, both inclusive, a day must be read from all samples, if any: windows cut gaps there, or want to
-/// know what is not known. `None` if that is most of the day.
+/// The time range of a day, both ends inclusive, that must be read from raw samples because windows cut gaps
+/// there or need an unknown aggregate. Returns `Some(None)` if there is no such range, and `None` if it is
+/// most of the day.
 pub(crate) fn unknown_times(
     shape: Shape,
     windows: &Windows,
@@ -433,7 +446,8 @@ pub(crate) fn unknown_times(
     if !(is_border(windows.first_ms) && is_border(windows.step_ms)) {
         for end in windows.ends_between(day.0, day.1) {
             go_behind(&mut next, end);
-            // With a period end its newest two samples. Elsewhere they must be there, too, and may be behind a stale marker.
+            // The newest two samples are retained at the end of a period. Elsewhere they are needed too, and
+            // may lie beyond a stale marker.
             if !is_border(end) {
                 (next.saturating_sub(2)..=next).find(is_gap).into_iter().for_each(&mut add);
             }
@@ -445,7 +459,7 @@ pub(crate) fn unknown_times(
         for end in windows.ends_between(behind(day.0), behind(day.1)) {
             let start = end.saturating_sub(windows.range_ms);
             go_behind(&mut next, start);
-            // All that was left out lies before the window if it begins with a stretch.
+            // If the window begins with an interval, all omitted samples lie before it.
             let is_known = |at: &usize| {
                 let stretch = shape.stretch_start(timestamps[*at]);
                 stretch <= start && at.checked_sub(1).is_some_and(|before| timestamps[before] <= stretch)
@@ -468,7 +482,7 @@ pub(crate) fn unknown_times(
 mod tests {
     use super::*;
 
-    /// A counter that is scraped every minute from midnight on, and falls after 100 minutes.
+    /// Downsamples a counter that is scraped every minute from midnight on, and resets after 100 minutes.
     fn kept(kind: Kind) -> Kept {
         let times: Vec<i64> = (1..=12 * 60).map(|minute| minute * MINUTE).collect();
         let values: Vec<f64> =

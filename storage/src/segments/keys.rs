@@ -8,14 +8,14 @@
 //! | key field | bytes | content |
 //! |---|---|---|
 //! | window | 4 | number of the segment's first 2 h window (may be negative), plus 2^31 |
-//! | segment | 8 | number of the flush or merge |
+//! | segment | 8 | number of the flush or compaction |
 //! | shard | 2 | |
 //! | series | 20 | [`SeriesKey`] of the page's last chunk, so that a search forwards finds the page |
 //! | part | 2 | of the page's last chunk: 0, or higher if the series has several chunks |
 //!
-//! Window and segment come first, because a flush or merge writes one table file per window for all shards. So
-//! these files never overlap, all lie in RocksDB's last level, and are removed as whole files. Only the segment's
-//! number differs between replicas in rows of `data`.
+//! Window and segment come first, because a flush or compaction writes one table file per window for all
+//! shards. So these files never overlap, all lie in RocksDB's last level, and are removed as whole files. In
+//! rows of `data`, only the segment's number differs between replicas.
 //!
 //! `index`: one row per series, and the rows of its days (`day_rows.rs`).
 //!
@@ -25,20 +25,20 @@
 //! | shard | 2 | | tenant length, tenant | 1 + n |
 //! | ordinal | 4 | | encoded labels | rest |
 //!
-//! `meta`: what is live.
+//! `meta`: the live segments and other engine state.
 //!
 //! | key | value |
 //! |---|---|
 //! | `v` | u32: version of the format, 6; version 5 had no `k`, version 4 had no `d`, version 3 no byte for the span |
-//! | `n` | u64: number of the next flush, merge or tombstone; numbers are never used twice |
-//! | `w` | u64: number of the first WAL segment that replay needs |
-//! | `q` | u64: number of the last synced write (`rocks/durable.rs`) |
-//! | `g`, window (4), segment (8), shard (2) | u64 samples, i64 first time, i64 last time, serialised roaring bitmap of the ordinals, [`Span`] (1, a missing one is 0; 128 is added if the segment is thinned) |
-//! | `k`, [`Kind`] (1), window (4), segment (8), shard (2) | as `g`: kept samples of a day |
+//! | `n` | u64: number of the next flush, compaction or tombstone; numbers are never reused |
+//! | `w` | u64: number of the first WAL file that replay needs |
+//! | `q` | u64: number of the last synced write (`rocks/write_counter.rs`) |
+//! | `g`, window (4), segment (8), shard (2) | u64 samples, i64 first time, i64 last time, serialised roaring bitmap of the ordinals, [`Span`] (1, a missing one is 0; 128 is added if the segment is downsampled) |
+//! | `k`, [`Tier`] (1), window (4), segment (8), shard (2) | as `g`: a [`TierSegment`] |
 //! | `t`, shard (2), number (8) | i64 first time, i64 last time, serialised roaring bitmap of the ordinals: a [`Tombstone`] |
-//! | `d`, shard (2) | u64: the last deletion that the shard's replicas agreed on and that is done here |
-//! | `o`, shard (2) | u32: ordinals below it are never given again |
-//! | `r`, shard (2) | u32 ordinals given before the last flush, serialised roaring bitmap of the series in memory then |
+//! | `d`, shard (2) | u64: the last deletion that the shard's replicas agreed on and that this node has applied |
+//! | `o`, shard (2) | u32: ordinals below it are never assigned again |
+//! | `r`, shard (2) | u32 ordinals assigned before the last flush, serialised roaring bitmap of the series in memory then |
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ use crate::wire::Reader;
 
 /// Version of everything in the data directory.
 pub(crate) const FORMAT_VERSION: u32 = 6;
-/// The oldest version that is read. Its rows mean the same.
+/// The oldest readable version. Its rows have the same meaning.
 pub(crate) const FORMAT_VERSION_MIN: u32 = 3;
 /// Length of a key of `data`.
 pub(crate) const DATA_KEY_BYTES: usize = 36;
@@ -67,7 +67,7 @@ pub(crate) const META_DELETED: u8 = b'd';
 pub(crate) const META_ORDINALS: u8 = b'o';
 pub(crate) const META_RESIDENT: u8 = b'r';
 pub(crate) const INDEX_SERIES: u8 = b's';
-/// Is added to the span of a segment that is thinned.
+/// Flag in the span byte of a downsampled segment.
 const THINNED: u8 = 0x80;
 
 /// A 2 h window, numbered so that unsigned order is the order of time.
@@ -88,7 +88,7 @@ impl Window {
         Self(number.cast_unsigned() ^ 1 << 31)
     }
 
-    /// Windows since 1970.
+    /// The number of windows since 1970.
     pub(crate) fn number(self) -> i32 {
         (self.0 ^ 1 << 31).cast_signed()
     }
@@ -104,19 +104,20 @@ impl Window {
     }
 }
 
-/// The time that a segment covers: one window, or several that merges put together, aligned in UTC.
+/// The length of time that a segment covers: one window, or several that compaction has combined, aligned in
+/// UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Span {
-    /// What flushes write.
+    /// One window, as written by a flush.
     Window,
     HalfDay,
     Day,
-    /// Of kept samples only.
+    /// 32 days. Only tier segments have this span.
     Days32,
 }
 
 impl Span {
-    /// How many windows it has.
+    /// The number of windows in the span.
     pub(crate) fn windows(self) -> i32 {
         match self {
             Self::Window => 1,
@@ -126,7 +127,7 @@ impl Span {
         }
     }
 
-    /// Its length in milliseconds.
+    /// The length of the span in milliseconds.
     pub(crate) fn ms(self) -> i64 {
         i64::from(self.windows()) * WINDOW_MS
     }
@@ -156,8 +157,8 @@ impl Span {
     }
 }
 
-/// Where a series is within a segment: CRC-32C of the metric's name, then the fingerprint, both big-endian. It
-/// is the same on every replica, and the series of one metric are neighbours.
+/// The sort key of a series within a segment: the CRC-32C of the metric name, then the fingerprint, both
+/// big-endian. It is the same on every replica, and the series of one metric are adjacent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SeriesKey(pub(crate) [u8; Self::BYTES]);
 
@@ -176,19 +177,19 @@ impl SeriesKey {
         Fingerprint(u128::from_be_bytes(*bytes))
     }
 
-    /// Of the metric's name.
+    /// The hash of the metric name.
     pub(crate) fn metric_hash(&self) -> [u8; 4] {
         *self.0.first_chunk().expect("the key begins with a hash")
     }
 
-    /// Number of leading bytes that both have.
+    /// The length of the common prefix of two keys.
     pub(crate) fn common(&self, other: &Self) -> usize {
         self.0.iter().zip(&other.0).take_while(|(a, b)| a == b).count()
     }
 }
 
-/// Deleted samples: those of some series in a time range, in segments older than the tombstone. Samples that are
-/// stored later stay, even in the same range.
+/// A tombstone: hides the samples of some series in a time range, in all older segments. Samples that are
+/// stored later stay visible, even in the same range.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Tombstone {
     pub(crate) shard: ShardId,
@@ -200,7 +201,7 @@ pub(crate) struct Tombstone {
 }
 
 impl Tombstone {
-    /// Whether it may hide samples of the segment.
+    /// Whether the tombstone may hide samples of the segment.
     pub(crate) fn concerns(&self, segment: &Segment) -> bool {
         segment.key.segment < self.number
             && segment.touches(self.first_ms, self.last_ms)
@@ -232,10 +233,10 @@ impl Tombstone {
     }
 }
 
-/// Which flushed data: one flush's or merge's samples of one shard and span of time.
+/// Identifies a segment: the samples of one shard and span from one flush or compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SegmentKey {
-    /// The first one of its span.
+    /// The first window of the segment's span.
     pub(crate) window: Window,
     pub(crate) segment: u64,
     pub(crate) shard: ShardId,
@@ -249,14 +250,15 @@ pub(crate) struct Segment {
     pub(crate) samples: u64,
     pub(crate) first_ms: i64,
     pub(crate) last_ms: i64,
-    /// Series that have a chunk in it.
+    /// The series that have a chunk in the segment.
     pub(crate) ordinals: RoaringBitmap,
-    /// Its samples are gone, but for what is kept of them: there are no rows in `data`.
+    /// Whether the raw samples have been dropped and only downsampled data remains. The segment then has no
+    /// rows in `data`.
     pub(crate) is_thinned: bool,
 }
 
-/// A live segment of kept samples, of one day or of 32. It is made by the merge that makes the day's segment, or later, and has a
-/// higher number.
+/// A live segment with one tier's downsampled data for one day or 32 days. It is written by the compaction of
+/// the day's segment or later, and has a higher number.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct KeptSegment {
     pub(crate) kind: Kind,
@@ -274,7 +276,7 @@ pub(crate) struct SeriesRow {
 }
 
 impl SegmentKey {
-    /// The first 14 bytes of all its keys in `data`.
+    /// The first 14 bytes of all of the segment's keys in `data`.
     pub(crate) fn data_prefix(self) -> [u8; 14] {
         let mut prefix = [0; 14];
         prefix[..4].copy_from_slice(&self.window.0.to_be_bytes());
@@ -291,12 +293,12 @@ impl SegmentKey {
         key
     }
 
-    /// The key of its row in `meta`.
+    /// The key of the segment's row in `meta`.
     pub(crate) fn to_row_key(self) -> Vec<u8> {
         [[META_SEGMENT].as_slice(), &self.data_prefix()].concat()
     }
 
-    /// A key behind all its keys in `data`.
+    /// An upper bound for the segment's keys in `data`.
     pub(crate) fn data_end(self) -> [u8; DATA_KEY_BYTES + 1] {
         let mut key = [0xff; DATA_KEY_BYTES + 1];
         key[..14].copy_from_slice(&self.data_prefix());
@@ -321,12 +323,12 @@ impl SegmentKey {
 }
 
 impl Segment {
-    /// Whether it may have samples from `start` to `end`, both inclusive.
+    /// Whether the segment may have samples from `start` to `end`, both inclusive.
     pub(crate) fn touches(&self, start: i64, end: i64) -> bool {
         self.first_ms <= end && self.last_ms >= start
     }
 
-    /// The first millisecond after its span.
+    /// The first millisecond after the segment's span.
     pub(crate) fn end(&self) -> i64 {
         self.key.window.start() + self.span.ms()
     }
@@ -368,19 +370,20 @@ impl KeptSegment {
         (self.row_key(), self.segment.to_row().1)
     }
 
-    /// How they are sorted.
+    /// The sort key of tier segments.
     pub(crate) fn order(&self) -> (Kind, Window, u64) {
         (self.kind, self.segment.key.window, self.segment.key.segment)
     }
 
-    /// Takes some out of a list and adds others.
+    /// Removes some segments from a sorted list, and adds others.
     pub(crate) fn replace(list: &mut Vec<Self>, removed: &[Self], added: Vec<Self>) {
         list.retain(|kept| !removed.contains(kept));
         list.extend(added);
         list.sort_unstable_by_key(Self::order);
     }
 
-    /// Whether it has kept samples of this merged day: it was made with it, or joined later.
+    /// Whether this segment holds the downsampled data of a day segment: it was written with it, or by a
+    /// later tier compaction.
     pub(crate) fn is_of(&self, day: &Segment) -> bool {
         let SegmentKey { window, segment: number, .. } = self.segment.key;
         let is_its = match self.segment.span {
@@ -390,7 +393,8 @@ impl KeptSegment {
         is_its && day.span == Span::Day && self.segment.span.first_window(day.key.window) == window
     }
 
-    /// What is kept of a merged day, of one kind. A series is in one of them at most. `kept` are in [order](Self::order).
+    /// The segments of one tier that cover a day segment. A series is in at most one of them. `tier_data`
+    /// must be in [order](Self::order).
     pub(crate) fn of_day<'a>(kept: &'a [Self], kind: Kind, day: &Segment) -> impl Iterator<Item = &'a Self> {
         let of_span = |span: Span| {
             let window = span.first_window(day.key.window);
@@ -403,14 +407,14 @@ impl KeptSegment {
         of_span(Span::Days32).chain(of_span(Span::Day))
     }
 
-    /// Whether it has samples of a thinned day that a tombstone hides.
+    /// Whether this segment has samples of a downsampled day that a tombstone hides.
     pub(crate) fn is_hidden_by(&self, tombstone: &Tombstone, day: &Segment) -> bool {
         self.is_of(day)
             && self.segment.key.segment < tombstone.number
             && !self.segment.ordinals.is_disjoint(&tombstone.ordinals)
     }
 
-    /// Whether samples of the usual kinds were kept of a merged day.
+    /// Whether a day segment has downsampled data in all standard tiers.
     pub(crate) fn are_there(kept: &[Self], day: &Segment) -> bool {
         Kind::USUAL.iter().all(|kind| Self::of_day(kept, *kind, day).next().is_some())
     }
@@ -423,7 +427,7 @@ impl KeptSegment {
 }
 
 impl SeriesRow {
-    /// Where the series is within segments.
+    /// The sort key of the series within segments.
     pub(crate) fn key_in_segments(&self) -> SeriesKey {
         SeriesKey::new(self.labels.metric_name(), self.fingerprint)
     }
@@ -463,7 +467,7 @@ impl SeriesRow {
     }
 }
 
-/// What a merge makes one segment of, for each shard.
+/// The time range that a compaction combines into one segment per shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Scope {
     pub(crate) span: Span,
@@ -476,12 +480,12 @@ impl Scope {
         Self { span, window: span.first_window(segment.key.window) }
     }
 
-    /// The first millisecond after it.
+    /// The first millisecond after the scope.
     pub(crate) fn end(self) -> i64 {
         self.window.start() + self.span.ms()
     }
 
-    /// Its milliseconds.
+    /// The scope's time range in milliseconds.
     pub(crate) fn range(self) -> std::ops::Range<i64> {
         self.window.start()..self.end()
     }

@@ -1,4 +1,5 @@
-//! Changes to what is live of shards: durable first, then visible to reads, and at last files go.
+//! Changes the live segments of shards: a change is made durable first, then visible to reads, and finally
+//! obsolete files are removed.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -13,21 +14,21 @@ use crate::segments::keys::{KeptSegment, Scope, Segment, SegmentKey, Span, Tombs
 use crate::segments::past;
 use saturn_model::ShardId;
 
-/// How one shard's live data changes.
+/// A change to one shard's live segments.
 #[derive(Debug)]
 pub(crate) struct SegmentChange {
     pub(crate) shard: Arc<Shard>,
     pub(crate) removed: Vec<SegmentKey>,
     pub(crate) added: Vec<Arc<Segment>>,
-    /// Kept samples go with the segments that they are of.
+    /// Tier segments to remove, including those whose days are removed.
     pub(crate) kept_removed: Vec<KeptSegment>,
     pub(crate) kept_added: Vec<KeptSegment>,
-    /// The tombstones that are left.
+    /// The tombstones that remain.
     pub(crate) tombstones: Vec<Arc<Tombstone>>,
     forgotten: Vec<Arc<Tombstone>>,
 }
 
-/// What goes and comes. Kept samples that belong to no day any more go, too.
+/// The segments to remove and add. Tier segments that no longer cover any day are removed too.
 #[derive(Debug, Default)]
 pub(crate) struct Replacement {
     pub(crate) removed: Vec<SegmentKey>,
@@ -36,7 +37,7 @@ pub(crate) struct Replacement {
     pub(crate) kept_added: Vec<KeptSegment>,
 }
 
-/// Describes a change of a shard, of which nothing else may change meanwhile.
+/// Computes the full change for a replacement. The shard's segments must not change meanwhile.
 pub(crate) fn change(store: &Store, shard: Arc<Shard>, replacement: Replacement) -> SegmentChange {
     let Replacement { removed, added, mut kept_removed, kept_added } = replacement;
     let (segments, tombstones) = shard.segments_and_tombstones();
@@ -61,7 +62,7 @@ pub(crate) fn change(store: &Store, shard: Arc<Shard>, replacement: Replacement)
     SegmentChange { shard, removed, added, kept_removed, kept_added, tombstones, forgotten }
 }
 
-/// Makes changes durable, in one step.
+/// Makes changes durable, atomically.
 pub(crate) fn commit(store: &Store, changes: &[SegmentChange]) -> Result<(), StorageError> {
     commit_with(store, changes, Vec::new())
 }
@@ -101,12 +102,13 @@ pub(crate) fn apply(store: &Store, changes: Vec<SegmentChange>) {
     }
 }
 
-/// Forgets kept samples that are damaged, by the number of their segment, if they can be made anew. Whether there were any.
+/// Drops the corrupt tier segments with this number, if they can be rebuilt from raw samples. Returns whether
+/// there were any.
 pub(crate) fn forget_kept(store: &Store, shard: ShardId, number: u64) -> Result<bool, StorageError> {
     let _no_commit = store.next_segment.lock();
     let Some(shard) = store.known_shard(shard) else { return Ok(false) };
     let (segments, _) = shard.segments_and_tombstones();
-    // Nothing else may be left of the day.
+    // A tier segment must stay if it is the only data left of a day.
     let is_needed = |kept: &KeptSegment| segments.iter().any(|day| day.is_thinned && kept.is_of(day));
     let damaged = shard
         .kept_segments()
@@ -127,7 +129,7 @@ pub(crate) fn forget_kept(store: &Store, shard: ShardId, number: u64) -> Result<
     Ok(true)
 }
 
-/// Removes the table files without a live segment or a reader.
+/// Removes the table files that have neither a live segment nor a reader.
 pub(crate) fn sweep(store: &Store) -> Result<(), StorageError> {
     let mut graveyard = store.graveyard.lock();
     if graveyard.is_empty() {
@@ -141,7 +143,7 @@ pub(crate) fn sweep(store: &Store) -> Result<(), StorageError> {
         let kept = shard.kept_segments();
         needed.extend(kept.iter().map(|kept| (kept.segment.key.window, kept.segment.key.segment)));
     }
-    // No new reference to a segment can be taken once it is in no list of live ones.
+    // No new reference to a segment can be taken once it is in no list of live segments.
     let read = graveyard.iter().filter(|segment| Arc::strong_count(segment) > 1);
     needed.extend(read.map(|segment| (segment.key.window, segment.key.segment)));
     let (kept, gone): (Vec<_>, Vec<_>) = std::mem::take(&mut *graveyard)
@@ -151,7 +153,7 @@ pub(crate) fn sweep(store: &Store) -> Result<(), StorageError> {
     let tables: HashSet<(Window, u64)> =
         gone.iter().map(|segment| (segment.key.window, segment.key.segment)).collect();
     for (window, number) in tables {
-        // Files that cannot be removed now are removed at the next start.
+        // Files that cannot be removed now are removed at the next startup.
         store.rocks.remove_table(window, number)?;
     }
     Ok(())

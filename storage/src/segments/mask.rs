@@ -1,4 +1,4 @@
-//! What tombstones leave visible of a segment.
+//! Applies tombstones to the samples of a segment.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ impl Mask {
         Self(tombstones.iter().filter(|tombstone| tombstone.concerns(segment)).cloned().collect())
     }
 
-    /// The same with further tombstones.
+    /// Returns a copy of the mask with additional tombstones.
     pub(crate) fn and(&self, others: impl IntoIterator<Item = Arc<Tombstone>>) -> Self {
         Self(self.0.iter().cloned().chain(others).collect())
     }
@@ -33,7 +33,7 @@ impl Mask {
         self.0.iter().any(|tombstone| tombstone.ordinals.contains(ordinal))
     }
 
-    /// Gives what is left of a series' samples to `each`, in one piece or several.
+    /// Passes the visible samples of a series to `each`, in one or several slices.
     pub(crate) fn visible<T>(
         &self,
         ordinal: u32,
@@ -52,7 +52,7 @@ impl Mask {
         }
     }
 
-    /// What is left of kept samples: periods of which nothing was deleted.
+    /// The visible ranges of downsampled samples: the periods that no tombstone touches.
     pub(crate) fn visible_periods(
         &self,
         ordinal: u32,
@@ -71,7 +71,7 @@ impl Mask {
     }
 }
 
-/// What is left of `piece` before and after `gone`.
+/// The parts of `piece` before and after `removed`.
 fn without(piece: Range<usize>, gone: Range<usize>) -> impl Iterator<Item = Range<usize>> {
     let before = piece.start..piece.end.min(gone.start);
     let after = piece.start.max(gone.end)..piece.end;

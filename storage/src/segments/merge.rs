@@ -1,28 +1,28 @@
-//! Merges: few, canonical segments per day.
+//! Compaction: combines the segments of each day into a few canonical segments.
 //!
-//! Flushes write segments of 2 h windows. Merges join those of one window, then those of half a day, then those
-//! of a day: a closed day ends as one segment per shard, whose bytes depend only on its samples. A merge reads
-//! all segments of a [`Scope`], shard by shard, removes duplicates and deleted samples, and writes one table file
-//! with one segment per shard. The order makes it safe:
-//!
-//! 1. A synced write reserves the merge's number for good.
-//! 2. The table file is written and ingested: it is durable, but no read sees it yet.
-//! 3. One synced write to `meta` makes the new segments live instead of the old ones, and removes tombstones that
-//!    no live segment needs any more.
-//! 4. In memory, the new segments replace the old ones in one step for readers.
+//! Flushes write segments of 2 h windows. Compactions combine those of one window, then those of half a day,
+//! then those of a day: a closed day ends as one segment per shard, whose bytes depend only on its samples. A
+//! compaction reads all segments of a [`CompactionScope`], shard by shard, removes duplicates and deleted
+//! samples, and writes one table file with one segment per shard. The order of steps makes it safe:
+//! 1. A synced write permanently reserves the compaction's number.
+//! 2. The table file is written and ingested. It is durable, but no read sees it yet.
+//! 3. One synced write to `meta` makes the new segments live instead of the old ones, and removes tombstones
+//!    that no live segment needs any more.
+//! 4. In memory, the new segments replace the old ones, atomically for readers.
 //! 5. Files are removed once none of their segments is live or in use by a read.
 //!
-//! Series that are kept for different times go into different files, so that retention can remove whole ones (`expiry.rs`). Beside all
-//! samples of a day, a few are written once more, to be kept for longer (`kept.rs`).
+//! Series with different retention policies go into different files, so that retention can remove whole files
+//! (`expiry.rs`). Besides the raw samples of a day, a compaction writes its downsampled data, which is
+//! retained for longer (`downsampling.rs`).
 //!
-//! A crash before 3 leaves a file without live segments, one after 3 leaves the old files: both are removed
-//! at start. Retention (`expiry.rs`) is steps 3 to 5 without new segments.
+//! A crash before step 3 leaves a file without live segments, and one after step 3 leaves the old files;
+//! startup removes both. Retention (`expiry.rs`) is steps 3 to 5 without new segments.
 //!
-//! Steps 1, 3 and 4 hold the lock that flushes take; step 2, which takes long, does not. In the meantime flushes
-//! add segments, which the merge ignores; deletions hide samples, also those of the new segment, because their
-//! numbers are higher; and retention may drop the segments of the merge, which ends it. Only one merge runs at a
-//! time. If a shard's data in a scope is damaged, or too dense for a larger span, it stays as it is until the
-//! next start.
+//! Steps 1, 3 and 4 hold the lock that flushes take; step 2, which takes long, does not. In the meantime,
+//! flushes add segments, which the compaction ignores; deletions hide samples, including those of the new
+//! segment, because their numbers are higher; and retention may drop the input segments, which aborts the
+//! compaction. Only one compaction runs at a time. If a shard's data in a scope is corrupt, or too dense for
+//! a larger span, it is left unchanged until the next startup.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::{Range, RangeInclusive};
@@ -51,35 +51,37 @@ use crate::segments::retention::{Ladder, Retention};
 use crate::segments::tiers::is_counter_name;
 use crate::segments::writer::{LazyTable, SERIES_SAMPLES_MAX, Samples, SegmentWriter};
 
-/// Segments of one shard and window beyond which they are merged even while the window is open; and segments that
-/// came after half a day or a day was merged, beyond which it is merged again.
+/// A window with more than this many segments in one shard is compacted even while it is open. A compacted
+/// day or half day with more than this many later segments is compacted again.
 const SEGMENTS_MAX: usize = 4;
-/// How long after its end a window, or a day, still counts as open, in milliseconds: late samples are the rule then.
+/// How long after its end a window or day still counts as open, in milliseconds. Late samples are common in
+/// this time.
 const GRACE_MS: i64 = WINDOW_MS / 2;
-/// Late samples are merged into their day once they are this share of the day's samples.
+/// Late samples are compacted into their day once they reach one in this many of the day's samples.
 const LATE_SHARE: u64 = 20;
-/// Or once so many flushes and merges have added segments.
+/// Late samples are also compacted once this many segment numbers have been used since.
 const LATE_NUMBERS: u64 = 16;
-/// Tables are rewritten without dropped shards once these have this share of their other samples.
+/// Tables are rewritten without dropped shards once those hold one sample for this many other samples.
 const DROPPED_SHARE: u64 = 4;
 
-/// Whether what belongs to the scope has come, but for a little that is late.
+/// Whether the scope has ended and its grace period has passed, so that only a few late samples are still
+/// expected.
 fn is_closed(scope: Scope, now_ms: i64) -> bool {
     scope.end().saturating_add(GRACE_MS) <= now_ms
 }
 
-/// What one shard contributes to a merge.
+/// One shard's input to a compaction.
 #[derive(Debug)]
 struct Input {
     shard: Arc<Shard>,
     segments: Vec<Arc<Segment>>,
     tombstones: Arc<Vec<Arc<Tombstone>>>,
-    /// In the compaction of a day: its downsampled segments, into which late samples are folded.
+    /// For the compaction of a day: its downsampled segments, into which late samples are merged.
     downsampled: Vec<Arc<Segment>>,
 }
 
 impl Input {
-    /// Whether all of it is still there.
+    /// Whether all input segments are still live.
     fn is_live(&self, scope: Scope) -> bool {
         let (live, _) = self.shard.segments_and_tombstones();
         if downsampled_in(&live, scope) != self.downsampled {
@@ -95,25 +97,27 @@ fn downsampled_in(segments: &[Arc<Segment>], scope: Scope) -> Vec<Arc<Segment>> 
     if scope.span == Span::Day { days::downsampled_of(segments, scope.window) } else { Vec::new() }
 }
 
-/// One merge.
+/// One planned compaction.
 #[derive(Debug)]
 struct Job {
     number: u64,
     scope: Scope,
     retention: Arc<Retention>,
-    /// Series are parted by these.
+    /// The retention policies by which series are separated into files.
     ladders: Vec<Ladder>,
     inputs: Vec<Input>,
 }
 
 impl Job {
-    /// Of its tables: for each ladder one with all samples, and one for each kind of kept samples, because these go later.
+    /// The numbers of the tables that all shards share. Each policy has one for raw samples and one per tier,
+    /// because tiers expire later.
     fn shared_numbers(&self) -> Range<u64> {
         let tables: usize = self.ladders.iter().map(|ladder| 1 + ladder.kinds(self.scope.span).len()).sum();
         self.number..self.number + tables as u64
     }
 
-    /// The first number of an input's own tables, for its folded samples.
+    /// The first number of an input's own tables, which hold its downsampled data with late samples merged
+    /// in.
     fn fold_number(&self, input: usize) -> u64 {
         let before = self.inputs[..input].iter().filter(|input| !input.downsampled.is_empty()).count();
         self.shared_numbers().end + before as u64 * kept_chunks::NUMBERS
@@ -128,17 +132,17 @@ impl Job {
     }
 }
 
-/// Why a merge ended early.
+/// The reason why a compaction ended early.
 #[derive(Debug)]
 enum Failure {
     Error(StorageError),
-    /// Because of what this shard has.
+    /// An error in the data of this shard.
     OfShard(ShardId, StorageError),
     /// A series of this shard has too many samples for one segment.
     TooDense(ShardId),
-    /// Retention took what was merged.
+    /// Retention removed the input segments.
     Gone,
-    /// The engine is being closed. The next start removes what was written.
+    /// The engine is being closed. The next startup removes the written files.
     Stopping,
 }
 
@@ -148,19 +152,19 @@ impl From<StorageError> for Failure {
     }
 }
 
-/// What a step found to do.
+/// Whether a compaction attempt found work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Done,
     Idle,
 }
 
-/// What a merge takes on.
+/// The criterion that selects scopes for compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Due {
-    /// At this time: what is closed and has something to merge, and windows with too many segments.
+    /// Closed scopes with several segments at this time, and windows with too many segments.
     At(i64),
-    /// That of which tombstones hide something.
+    /// Scopes in which tombstones hide samples.
     Hidden,
 }
 
@@ -172,19 +176,19 @@ impl Due {
         }
     }
 
-    /// Whether the tables of a scope are due for a rewrite, because they have so many samples of dropped shards.
+    /// Whether the tables of a scope have so many samples of dropped shards that they are due for a rewrite.
     fn frees(self, scope: Scope, dropped: u64, live: &HashMap<Scope, u64>) -> bool {
         let live = live.get(&scope).copied().unwrap_or(0);
         self.includes(scope) && (self == Self::Hidden || dropped >= live / DROPPED_SHARE)
     }
 }
 
-/// Merges samples of which tombstones hide some, if there are any.
+/// Compacts one scope in which tombstones hide samples, if there is one.
 pub(crate) fn merge_hidden(store: &Store) -> Result<Step, StorageError> {
     merge_next(store, Due::Hidden)
 }
 
-/// Merges what needs it most, if anything does.
+/// Runs the most urgent compaction, if any is due.
 pub(crate) fn merge_one(store: &Store, now_ms: i64) -> Result<Step, StorageError> {
     merge_next(store, Due::At(now_ms))
 }
@@ -226,13 +230,13 @@ fn merge_next(store: &Store, due: Due) -> Result<Step, StorageError> {
         Err(Failure::Stopping) => return Ok(Step::Idle),
         Err(Failure::Error(error) | Failure::OfShard(_, error)) => return Err(error),
     }
-    // The merged segments are not read any more, except by running queries.
+    // Only running queries still read the input segments.
     drop(job);
     sweep(store)?;
     Ok(Step::Done)
 }
 
-/// Keeps merges away from what the shard has around a time, until the next start.
+/// Excludes the shard's window, half day and day around `time_ms` from compaction until the next startup.
 pub(crate) fn leave_alone(store: &Store, shard: ShardId, time_ms: i64) {
     let Some(window) = Window::of(time_ms) else {
         return;
@@ -242,7 +246,7 @@ pub(crate) fn leave_alone(store: &Store, shard: ShardId, time_ms: i64) {
     store.quarantine.lock().extend(scopes);
 }
 
-/// Records that the shard of these segments is gone: tables are rewritten once they have many such samples.
+/// Records the segments of a dropped shard. Tables are rewritten once they hold many such samples.
 pub(crate) fn free_space_of(store: &Store, gone: &[Arc<Segment>]) {
     let mut dropped = store.dropped.lock();
     for segment in gone.iter().filter(|segment| !segment.is_thinned) {
@@ -250,7 +254,7 @@ pub(crate) fn free_space_of(store: &Store, gone: &[Arc<Segment>]) {
     }
 }
 
-/// Chooses a merge and takes its number for good.
+/// Chooses a compaction and permanently reserves its numbers.
 fn begin(store: &Store, due: Due) -> Result<Option<Job>, StorageError> {
     let mut next_segment = store.next_segment.lock();
     store.wal().check()?;
@@ -267,7 +271,7 @@ fn begin(store: &Store, due: Due) -> Result<Option<Job>, StorageError> {
     Ok(Some(job))
 }
 
-/// Of what is due, that with the most segments of one shard, and what to merge there.
+/// Chooses the due scope with the most segments in one shard, and returns it with its inputs.
 fn choose(store: &Store, due: Due, next_segment: u64) -> Option<(Scope, Vec<Input>)> {
     let mut quarantine = store.quarantine.lock().clone();
     let (mut divided, retention) = (store.divided.lock().clone(), store.retention());
@@ -313,7 +317,8 @@ fn choose(store: &Store, due: Due, next_segment: u64) -> Option<(Scope, Vec<Inpu
         }
         inputs.push((shard, all, segments, tombstones));
     }
-    // If no shard has other segments here, these go as a whole, or in a larger scope.
+    // If no shard has other segments in a scope, its tables are removed as a whole or compacted in a larger
+    // scope.
     dropped.retain(|scope, _| beside_dropped.contains_key(scope));
     hidden.extend(
         dropped
@@ -341,8 +346,8 @@ fn choose(store: &Store, due: Due, next_segment: u64) -> Option<(Scope, Vec<Inpu
     jobs.into_iter().max_by_key(|(_, inputs)| most(inputs))
 }
 
-/// The groups of a shard's segments that are to be merged, in the order of their windows: the largest scopes that
-/// are due, and smaller ones elsewhere.
+/// The scopes of a shard that need compaction, in window order: the largest scopes that are due, and smaller
+/// ones elsewhere.
 fn wanted_scopes(
     (segments, kept): (&[Arc<Segment>], &[KeptSegment]),
     (longest, ladders): (Span, usize),
@@ -360,11 +365,11 @@ fn wanted_scopes(
             let scope = Scope::of(span, group[0]);
             let is_due = if is_closed(scope, now_ms) {
                 let lacks_kept = |day: &&Arc<Segment>| day.span == span && !KeptSegment::are_there(kept, day);
-                // Merges leave so many of a scope.
+                // A compaction leaves up to this many segments in a scope.
                 let segments_max = if span == longest { ladders } else { 1 };
                 is_worth_merging(group, (span, segments_max), next_segment)
                     || is_divided(scope)
-                    // An earlier version of Saturn kept no samples.
+                    // Earlier versions of Saturn wrote no downsampled data.
                     || span == Span::Day && group.iter().any(lacks_kept)
             } else {
                 span == Span::Window && group.len() > SEGMENTS_MAX
@@ -377,11 +382,11 @@ fn wanted_scopes(
     wanted
 }
 
-/// Whether the segments of a closed scope shall become one, or one for each ladder.
+/// Whether the segments of a closed scope should be compacted into one, or one per retention policy.
 fn is_worth_merging(group: &[&Arc<Segment>], (span, segments_max): (Span, usize), next_segment: u64) -> bool {
     match span {
         Span::Window => return group.len() > segments_max,
-        // The day's merge will follow.
+        // The compaction of the day will follow.
         Span::HalfDay if group.len() == 1 => return false,
         Span::HalfDay | Span::Day | Span::Days32 => {}
     }
@@ -396,7 +401,7 @@ fn is_worth_merging(group: &[&Arc<Segment>], (span, segments_max): (Span, usize)
         || late.iter().any(is_old)
 }
 
-/// Writes the samples of a shard that are kept for the same times.
+/// The segment writers for the series of one shard that share a retention policy.
 struct Writers<'t, 'a> {
     all: SegmentWriter<'t, 'a>,
     kept: Vec<(Kind, SegmentWriter<'t, 'a>)>,
@@ -466,27 +471,28 @@ fn merge(store: &Store, job: &Job) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Steps 3 and 4 of the module's description.
+/// Commits the new segments and makes them visible to reads (steps 3 and 4).
 fn finish(store: &Store, job: &Job, merged: Vec<Replacement>) -> Result<(), Failure> {
     let _no_flush = store.next_segment.lock();
     if !job.is_live() {
         return Err(Failure::Gone);
     }
-    // There may be more segments and tombstones than when the merge began.
+    // There may be more segments and tombstones than when the compaction began.
     let changes =
         job.inputs.iter().zip(merged).map(|(input, merged)| change(store, Arc::clone(&input.shard), merged));
     let changes: Vec<SegmentChange> = changes.collect();
     commit(store, &changes)?;
     store.failpoint("merge: committed")?;
     apply(store, changes);
-    // Folding changes how the samples of a window are stored, and so its digest.
+    // Merging late samples changes how the samples of a window are stored, and therefore its digest.
     if job.inputs.iter().any(|input| !input.downsampled.is_empty()) {
         store.known_windows.forget_all();
     }
     Ok(())
 }
 
-/// The metric of the series before. Series of one metric are neighbours, so its name is read once.
+/// Caches whether the current metric is named like a counter. The series of one metric are adjacent, so its
+/// name is read once.
 #[derive(Default)]
 struct Metric {
     known: Option<([u8; 4], bool)>,
@@ -513,7 +519,7 @@ impl Metric {
     }
 }
 
-/// Writes the merged samples of one shard.
+/// Writes the compacted samples of one shard.
 fn merge_shard(
     store: &Store,
     job: &Job,
@@ -540,8 +546,8 @@ fn merge_shard(
         .collect();
     let (mut columns, mut kept) = (SeriesColumns::default(), Kept::default());
     let mut metric = Metric::default();
-    // A series that left memory and came back has several ordinals. It keeps all of them, so that it can be found
-    // by any of them.
+    // A series that was evicted and came back has several ordinals. It keeps all of them, so that it can be
+    // found by any of them.
     for same in series.chunk_by(|a, b| a.0 == b.0) {
         if store.maintenance_stop.is_stopping() {
             return Err(Failure::Stopping);

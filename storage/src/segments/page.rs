@@ -1,4 +1,5 @@
-//! The page: up to 64 chunks of neighbouring series in one row of `data`, with the times they share.
+//! The page format: up to 64 chunks of adjacent series in one row of `data`, with their shared timestamp
+//! vectors.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
@@ -9,14 +10,15 @@
 //! | per time vector | varint | its length in bytes |
 //! | per chunk | varint, varint | which time vector, from 0; length of its values in bytes |
 //! | times | rest | the vectors (`codec/timestamps.rs`), relative to the window's start |
-//! | values | rest | the chunks' values (`codec/values.rs`), native histograms (`codec/histograms.rs`) or kept samples (`codec/thinned.rs`) |
+//! | values | rest | the chunks' values (`codec/values.rs`), native histograms (`codec/histograms.rs`) or downsampled data (`codec/downsampled.rs`) |
 //!
-//! Invariants: a segment's chunks ascend by series and part, the floats of a series before its histograms; the
-//! same series and samples make the same pages, whatever came before: pages end after 64 chunks or
-//! [`PAGE_SAMPLES_MAX`] samples, and by nothing else. (A histogram counts as many samples as it has numbers.) A reader looks for series that the segment's row names, so a shortened key is unambiguous.
-//! Days in the archive are read without such a row, so their pages have whole keys.
+//! Invariants: a segment's chunks ascend by series and part, with the floats of a series before its
+//! histograms. The same series and samples always give the same pages, because a page ends only after 64
+//! chunks or [`PAGE_SAMPLES_MAX`] samples (a histogram counts as one sample per number in it). A reader only
+//! looks for series that the segment's row lists, so a shortened key is unambiguous. Days in the archive are
+//! read without such a row, so their pages have whole keys.
 //!
-//! There is no checksum in here: RocksDB's blocks have one.
+//! Pages have no checksum, because RocksDB's blocks have one.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -32,28 +34,28 @@ use crate::codec::{self, Effort, Scratch, Thinned};
 use crate::segments::keys::SeriesKey;
 use crate::wire::Reader;
 
-/// Most samples of one chunk. A window of 2 h in milliseconds has at most 879 chunks of one series then, which
-/// the 16-bit part number of a page can count.
+/// Maximum number of samples in one chunk. A 2 h window with a sample per millisecond then has at most 879
+/// chunks per series, which a page's 16-bit part number can count.
 pub(crate) const CHUNK_SAMPLES_MAX: usize = 8192;
-/// Most chunks of one page.
+/// Maximum number of chunks in one page.
 pub(crate) const PAGE_CHUNKS_MAX: usize = 64;
-/// A page with this many samples takes no more chunks.
+/// A page with this many samples accepts no more chunks.
 pub(crate) const PAGE_SAMPLES_MAX: usize = 64 * 1024;
 
 const FORMAT: u8 = 1;
-/// Part of the format byte: the last series continues in the next page. Without it, a reader would have to look
-/// there and could run into the damage of another series.
+/// Flag in the format byte: the last series continues in the next page. Without it, a reader would have to
+/// read that page and could hit corruption in another series.
 const GOES_ON: u8 = 128;
 /// In the directory: the same series as the chunk before.
 const SAME_SERIES: u8 = 255;
 
-/// Flushes and merges must write the same bytes, so there is one effort for both.
+/// Flushes and compactions must write the same bytes, so they use the same effort.
 const EFFORT: Effort = Effort::Dense;
 
-/// Makes pages of a segment's chunks.
+/// Packs a segment's chunks into pages.
 #[derive(Debug, Default)]
 pub(crate) struct PageWriter {
-    /// What times are relative to.
+    /// The timestamp that all others are relative to.
     origin: i64,
     scratch: Scratch,
     slots: Vec<Slot>,
@@ -62,26 +64,26 @@ pub(crate) struct PageWriter {
     /// The page's time vectors.
     vectors: Vec<TimesKey>,
     values: Vec<u8>,
-    /// The last series of the page before, in the same segment.
+    /// The last series of the previous page in the same segment.
     before: Option<SeriesKey>,
     has_whole_keys: bool,
 }
 
-/// The time vectors of earlier pages, encoded. The series of a scrape share their times, but they are far apart: neighbours have
-/// the same metric, of different hosts.
+/// Cache of the encoded timestamp vectors of earlier pages. The series of a scrape share their timestamps but
+/// are far apart in a segment, where adjacent series have the same metric and different hosts.
 #[derive(Debug)]
 struct KnownTimes {
-    /// Nobody can choose times that are taken for those of another tenant.
+    /// Random hash seed, so that a client cannot craft timestamps that collide with another tenant's.
     seed: u64,
     places: HashMap<TimesKey, Range<usize>>,
     bytes: Vec<u8>,
 }
 
-/// A hash of some times.
+/// The hash of a timestamp vector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct TimesKey(u128);
 
-/// Vectors and bytes that are kept at most, and those of one page.
+/// Limits of the cache. The vectors of one page may exceed them.
 const KNOWN_VECTORS_MAX: usize = if cfg!(test) { 20 } else { 100_000 };
 const KNOWN_BYTES_MAX: usize = 8 << 20;
 
@@ -92,7 +94,7 @@ impl Default for KnownTimes {
 }
 
 impl KnownTimes {
-    /// Forgets everything if it is too much.
+    /// Clears the cache if it has reached a limit.
     fn make_room(&mut self) {
         if self.places.len() >= KNOWN_VECTORS_MAX || self.bytes.len() >= KNOWN_BYTES_MAX {
             self.places.clear();
@@ -132,17 +134,18 @@ pub(crate) struct FinishedPage {
 }
 
 impl PageWriter {
-    /// `origin`: the window's start in milliseconds.
+    /// Creates a writer. `origin` is the window's start in milliseconds.
     pub(crate) fn new(origin: i64) -> Self {
         Self { origin, ..Self::default() }
     }
 
-    /// A writer of pages in which a reader can look for any series, including those that are not there.
+    /// Creates a writer of pages in which a reader can look up any series, including absent ones.
     pub(crate) fn with_whole_keys(origin: i64) -> Self {
         Self { has_whole_keys: true, ..Self::new(origin) }
     }
 
-    /// Adds a chunk. A segment's chunks must ascend by series and part. May complete the page before it.
+    /// Adds a chunk. A segment's chunks must ascend by series and part. Returns the previous page if it is
+    /// complete.
     pub(crate) fn push(
         &mut self,
         series: SeriesKey,
@@ -156,7 +159,8 @@ impl PageWriter {
         finished
     }
 
-    /// Adds a chunk of native histograms, as [`codec::next_chunk`] cuts them: that many `numbers`.
+    /// Adds a chunk of native histograms, as cut by [`codec::next_chunk`]. `numbers` is the size that it
+    /// returned.
     pub(crate) fn push_histograms(
         &mut self,
         (series, part): (SeriesKey, u16),
@@ -170,7 +174,7 @@ impl PageWriter {
         finished
     }
 
-    /// Adds a chunk of a series of which samples were left out, with these times: that from `from` on.
+    /// Adds a chunk of downsampled data with these timestamps, starting at index `from`.
     pub(crate) fn push_thinned(
         &mut self,
         (series, part): (SeriesKey, u16),
@@ -183,7 +187,7 @@ impl PageWriter {
         finished
     }
 
-    /// Makes room for a chunk, whose values are still to come.
+    /// Begins a chunk, whose values follow. Returns the previous page if it is complete.
     fn begin(&mut self, series: SeriesKey, part: u16, timestamps: &[i64]) -> Option<FinishedPage> {
         let is_full = self.slots.len() == PAGE_CHUNKS_MAX || self.samples >= PAGE_SAMPLES_MAX;
         let finished = if is_full { self.finish(Some(series)) } else { None };
@@ -200,15 +204,15 @@ impl PageWriter {
         finished
     }
 
-    /// The values of the chunk begun last are there.
+    /// Ends the current chunk, after its values were written.
     fn end(&mut self, samples: usize) {
         let slot = self.slots.last_mut().expect("a chunk was begun");
         slot.value_bytes = self.values.len() - slot.value_bytes;
         self.samples += samples;
     }
 
-    /// Completes the page, if there is one. `next`: the series behind it in the segment. Without one, the segment is complete, and
-    /// another may begin.
+    /// Completes the page, if there is one. `next` is the following series in the segment; `None` ends the
+    /// segment, and another may begin.
     pub(crate) fn finish(&mut self, next: Option<SeriesKey>) -> Option<FinishedPage> {
         let last = self.slots.last()?;
         let (series, part) = (last.series, last.part);
@@ -269,9 +273,9 @@ pub(crate) struct Page {
     bytes: Vec<u8>,
     goes_on: bool,
     slots: Vec<ReadSlot>,
-    /// Where each time vector is in `bytes`.
+    /// The position of each timestamp vector in `bytes`.
     vectors: Vec<Range<usize>>,
-    /// The vectors that were needed so far; the others are empty.
+    /// The vectors that have been decoded so far; the others are empty.
     times: Vec<Vec<i64>>,
 }
 
@@ -286,12 +290,13 @@ struct ReadSlot {
 }
 
 impl Page {
-    /// `origin`: the window's start in milliseconds.
+    /// Creates an empty page. `origin` is the window's start in milliseconds.
     pub(crate) fn new(origin: i64) -> Self {
         Self { origin, ..Self::default() }
     }
 
-    /// Replaces the content. `None` if the bytes are damaged; the page must not be used then.
+    /// Parses a page, replacing the content. Returns `None` if the bytes are corrupt; the page must not be
+    /// used then.
     pub(crate) fn parse(&mut self, bytes: &[u8]) -> Option<()> {
         self.bytes.clear();
         self.bytes.extend_from_slice(bytes);
@@ -353,18 +358,19 @@ impl Page {
         self.goes_on
     }
 
-    /// How the series of chunk `at` is to `series`. Equal is certain only if the segment has `series`.
+    /// Compares the series of chunk `at` with `series`. Equality is only certain if the segment has `series`.
     pub(crate) fn compare(&self, at: usize, series: &SeriesKey) -> Ordering {
         let slot = &self.slots[at];
         slot.prefix[..slot.prefix_len].cmp(&series.0[..slot.prefix_len])
     }
 
-    /// Whether chunk `at` is of the same series as the chunk before it in this page.
+    /// Whether chunk `at` belongs to the same series as the previous chunk in this page.
     pub(crate) fn continues(&self, at: usize) -> bool {
         self.slots[at].continues
     }
 
-    /// Times of the first and the last sample of chunk `at`, without decoding the others. `None` if they are damaged.
+    /// The first and last timestamp of chunk `at`, without decoding the others. Returns `None` if they are
+    /// corrupt.
     pub(crate) fn bounds(&self, at: usize) -> Option<(i64, i64)> {
         let vector = self.slots[at].vector;
         if let ([first, ..], [.., last]) = (&*self.times[vector], &*self.times[vector]) {
@@ -374,7 +380,7 @@ impl Page {
         Some((summary.first, summary.last))
     }
 
-    /// The times of chunk `at`. `None` if they are damaged.
+    /// The timestamps of chunk `at`. Returns `None` if they are corrupt.
     pub(crate) fn times(&mut self, at: usize) -> Option<&[i64]> {
         let vector = self.slots[at].vector;
         let times = &mut self.times[vector];
@@ -385,7 +391,7 @@ impl Page {
         Some(times)
     }
 
-    /// Appends the values of chunk `at` in `range`. `None` if they are damaged.
+    /// Appends the values of chunk `at` in `range`. Returns `None` if they are corrupt.
     pub(crate) fn decode_values(
         &mut self,
         at: usize,
@@ -396,7 +402,7 @@ impl Page {
         codec::decode_value_range(chunk, range, &mut self.scratch, values)
     }
 
-    /// Appends chunk `at` of a series of which samples were left out, with the figure that is wanted. `None` if it is damaged.
+    /// Appends the downsampled chunk `at`, with the `wanted` aggregate. Returns `None` if it is corrupt.
     pub(crate) fn decode_thinned(
         &mut self,
         at: usize,
@@ -413,12 +419,12 @@ impl Page {
         &self.bytes[self.slots[at].values.clone()]
     }
 
-    /// Whether chunk `at` is one of native histograms.
+    /// Whether chunk `at` holds native histograms.
     pub(crate) fn has_histograms(&self, at: usize) -> bool {
         codec::is_histograms(&self.bytes[self.slots[at].values.clone()])
     }
 
-    /// Appends all histograms of chunk `at`. `None` if they are damaged.
+    /// Appends all histograms of chunk `at`. Returns `None` if they are corrupt.
     pub(crate) fn decode_histograms(
         &mut self,
         at: usize,

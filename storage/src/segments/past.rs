@@ -1,9 +1,10 @@
-//! Finds series that are not in memory by the rows of their days, and reads their own rows.
+//! The disk index: finds series that are not in memory through the index rows of their days, and reads their
+//! series rows.
 //!
-//! The rows of a day are narrowed down to the series in the live segments of that day. So the rows may list too
-//! much (after a crash between writing and commit, or after a series lost its last samples of the day), but never
-//! too little. Results are cached with the number of the day's newest segment: a segment's rows are written
-//! before it is live.
+//! The rows of a day are intersected with the series in that day's live segments. So the rows may list too
+//! much (after a crash between write and commit, or after a series lost its last samples of the day), but
+//! never too little. Results are cached under the number of the day's newest segment, because a segment's
+//! rows are written before it becomes live.
 
 pub(crate) mod cache;
 
@@ -21,10 +22,10 @@ use crate::segments::day_rows::{self, Day, DayRows};
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, SeriesRow};
 use crate::segments::past::cache::Question;
 
-/// So few series are looked at one by one rather than all values of a label.
+/// Up to this many candidate series are checked individually, instead of scanning all values of a label.
 const CANDIDATES_MAX: u64 = 64;
 
-/// The labels of a series, and its place in segments.
+/// The labels of a series, and its sort key in segments.
 #[derive(Clone, Debug)]
 pub(crate) struct Described {
     pub(crate) ordinal: u32,
@@ -32,7 +33,7 @@ pub(crate) struct Described {
     pub(crate) labels: Labels,
 }
 
-/// Series of one day that are not in memory.
+/// The series of one day that exist only on disk.
 #[derive(Debug)]
 pub(crate) struct Absent {
     day: Day,
@@ -40,17 +41,18 @@ pub(crate) struct Absent {
     pub(crate) ordinals: RoaringBitmap,
 }
 
-/// The tenant's series that satisfy the matchers: all that are in memory, and of the others those that may have
-/// samples in the range.
+/// The tenant's series that satisfy the matchers: all in-memory series, and the others that may have samples
+/// in the range.
 pub(crate) fn matching(
     store: &Store,
     shard: &Shard,
     selection: &Selection,
 ) -> Result<RoaringBitmap, StorageError> {
-    // Matching an expression against many values takes long, and appends of new series would wait for the index.
+    // Matching an expression against many values takes long, so do it before locking the index. Otherwise
+    // appends of new series would wait.
     store.dictionary.prepare(&selection.tenant, &selection.matchers);
-    // The order matters: a series that leaves memory in between is found twice, and one that left before is found
-    // by its rows.
+    // The order matters: a series that is evicted in between is found twice, and one that was evicted before
+    // is found through its rows.
     let mut found = shard.index.read().matching(&selection.tenant, &selection.matchers);
     for absent in absent_of(shard, selection.start.0, selection.end.0) {
         found |= absent.matching(store, shard.id, &selection.tenant, &selection.matchers)?;
@@ -82,7 +84,7 @@ fn absent(segments: &[Arc<Segment>], known: &RoaringBitmap, start: i64, end: i64
 }
 
 impl Absent {
-    /// Those that satisfy all matchers.
+    /// The series that satisfy all matchers.
     pub(crate) fn matching(
         &self,
         store: &Store,
@@ -95,7 +97,7 @@ impl Absent {
         ordered.sort_by_key(|matcher| (matcher.matches_empty(), matcher.literal_values().is_none()));
         let mut found = self.ordinals.clone();
         if ordered.first().is_none_or(|matcher| matcher.matches_empty()) {
-            // No matcher takes other tenants' series out.
+            // No matcher excludes other tenants' series, so restrict the result to the tenant.
             found &= &*self.remembered(store, &rows, None)?;
         }
         for matcher in ordered {
@@ -116,8 +118,9 @@ impl Absent {
         Ok(found)
     }
 
-    /// The series that have a value that the matcher accepts; for one that also accepts series without the label,
-    /// those that have a value which it refuses. Without a matcher: all series of the tenant.
+    /// The series with a value that the matcher accepts, cached. For a matcher that also accepts series
+    /// without the label, returns the series with a value that it rejects. Without a matcher, returns all
+    /// series of the tenant.
     fn remembered(
         &self,
         store: &Store,
@@ -154,7 +157,7 @@ impl Absent {
         let mut from = rows.pairs();
         let end = day_rows::behind(&from);
         while names.len() <= max {
-            // Value after value of one label until one occurs, then the next label.
+            // Scan the values of one label until one occurs, then skip to the next label.
             let mut next = None;
             store.rocks.each_day_row(&from, &end, |key, ordinals| {
                 let (name, _) = rows.read_pair(key)?;
@@ -197,7 +200,7 @@ impl Absent {
     }
 }
 
-/// See [`Absent::remembered`].
+/// Reads the uncached result of [`DiskSeries::cached_selection`].
 fn read_matcher(store: &Store, rows: &DayRows, matcher: &Matcher) -> Result<RoaringBitmap, StorageError> {
     let name = matcher.name();
     let wanted = !matcher.matches_empty();
@@ -223,7 +226,7 @@ fn read_matcher(store: &Store, rows: &DayRows, matcher: &Matcher) -> Result<Roar
     Ok(found)
 }
 
-/// Leaves the series that satisfy the matcher, by their own rows.
+/// Returns the candidates that satisfy the matcher, using their series rows.
 fn filter(
     store: &Store,
     (shard, tenant): (ShardId, &TenantId),
@@ -239,8 +242,8 @@ fn filter(
     Ok(found)
 }
 
-/// The labels of these series, from memory or disk, ascending by ordinal. Series that retention or a merge has
-/// removed meanwhile are left out.
+/// The labels of these series, from memory or disk, ascending by ordinal. Series that retention or a
+/// compaction has removed meanwhile are omitted.
 pub(crate) fn describe(
     store: &Store,
     shard: &Shard,
@@ -270,8 +273,8 @@ pub(crate) fn describe(
     Ok(described)
 }
 
-/// These series in the order that they have in segments, with their ordinals. A series that was away for a
-/// while is there once for each of its ordinals.
+/// The keys and ordinals of these series in segment order. A series that was evicted and came back has one
+/// entry per ordinal.
 pub(crate) fn in_key_order(
     store: &Store,
     shard: &Shard,
@@ -289,7 +292,7 @@ pub(crate) fn in_key_order(
     Ok(keys)
 }
 
-/// Gives the rows of these series to `each`. A live segment's series without a row is damage.
+/// Calls `each` with the rows of these series. A missing row of a live segment's series is corruption.
 fn each_row(
     store: &Store,
     shard: &Shard,
@@ -316,7 +319,8 @@ fn each_row(
     }
 }
 
-/// The additions to the index before new segments of the shard become live: the days on which series are new.
+/// The index writes that must precede making new segments live: they add series to the days on which they are
+/// new.
 pub(crate) fn rows_added(shard: &Shard, written: &[Arc<Segment>]) -> Vec<IndexWrite> {
     let (live, _) = shard.segments_and_tombstones();
     let mut days: BTreeMap<Day, RoaringBitmap> = BTreeMap::new();
@@ -339,7 +343,7 @@ pub(crate) fn rows_added(shard: &Shard, written: &[Arc<Segment>]) -> Vec<IndexWr
     rows
 }
 
-/// The rows to remove from the index when these series have left memory: those of series without samples.
+/// The index deletions for evicted series: the rows of those without samples.
 pub(crate) fn rows_evicted(shard: &Shard, evicted: &RoaringBitmap) -> Vec<IndexWrite> {
     let mut gone = evicted.clone();
     for segment in shard.segments_and_tombstones().0.iter() {
@@ -348,8 +352,9 @@ pub(crate) fn rows_evicted(shard: &Shard, evicted: &RoaringBitmap) -> Vec<IndexW
     gone.iter().map(|ordinal| IndexWrite::Delete(SeriesRow::key(shard.id, ordinal))).collect()
 }
 
-/// The rows to remove from the index when segments of the shard are removed, and perhaps replaced by others. A day
-/// without segments is removed as a range. Otherwise, series that have no samples of it any more leave the day's rows.
+/// The index writes for removing segments of the shard, which may be replaced by others. A day without
+/// segments is deleted as a range. Otherwise, series without samples on the day are removed from the day's
+/// rows.
 pub(crate) fn rows_removed(
     store: &Store,
     shard: &Shard,
@@ -389,7 +394,7 @@ pub(crate) fn rows_removed(
     Ok(())
 }
 
-/// Takes series out of a day's rows.
+/// Removes series from a day's rows.
 fn subtract(
     store: &Store,
     shard: &Shard,

@@ -1,4 +1,4 @@
-//! How long samples are kept, and what is kept of them for longer. What is older, `expiry.rs` drops.
+//! Retention policies for raw samples and downsampled data. `expiry.rs` enforces them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -9,56 +9,56 @@ use saturn_model::{Matcher, TenantId};
 use crate::segments::kept::Kind;
 use crate::segments::keys::{Segment, Span};
 
-/// If nothing is kept for so long, time is kept by windows, and merges make no larger segments.
+/// If no retention reaches this length, data expires by windows, and compaction writes no larger segments.
 const DAYS_MATTER: Duration = Duration::from_secs(2 * 24 * 3600);
 
-/// How long samples are kept, by whole days in UTC, and for how much longer a few of them. `None`: for ever.
+/// The retention of raw samples and of each downsampling tier, in whole UTC days. `None` means forever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ladder {
-    /// All samples.
+    /// The retention of raw samples.
     pub samples: Option<Duration>,
-    /// The edges of each half-hour. At least as long as all samples.
+    /// The retention of the 30-minute tier. It is at least that of raw samples.
     pub half_hours: Option<Duration>,
-    /// The edges of each quarter of a day. At least as long as all samples.
+    /// The retention of the six-hour tier. It is at least that of raw samples.
     pub quarter_days: Option<Duration>,
-    /// The edges of every five minutes. Zero: they are not made at all.
+    /// The retention of the five-minute tier. Zero disables the tier.
     pub five_minutes: Duration,
 }
 
-/// How long which series are kept.
+/// The retention policies of all tenants and series.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// For every tenant without a ladder of its own.
+    /// The policy of tenants without their own.
     pub default: Ladder,
-    /// For these tenants.
+    /// Per-tenant overrides.
     pub tenants: BTreeMap<TenantId, Ladder>,
-    /// For some series of a tenant, whatever holds for it. The first that matches counts.
+    /// Per-series overrides, which take precedence over the tenant's policy. The first match applies.
     pub series: Vec<SeriesRetention>,
 }
 
-/// Some series with a ladder of their own.
+/// A retention policy for the matching series of a tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeriesRetention {
-    /// Whose.
+    /// The tenant that owns the series.
     pub tenant: TenantId,
-    /// All must hold.
+    /// A series must satisfy all of these matchers.
     pub matchers: Vec<Matcher>,
-    /// How long they are kept.
+    /// The retention of these series.
     pub ladder: Ladder,
 }
 
-/// The longer of two times.
+/// The longer of two retention periods.
 fn longer(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
     one.zip(other).map(|(one, other)| one.max(other))
 }
 
 impl Ladder {
-    /// Nothing is kept longer than all samples.
+    /// A policy in which no tier outlives the raw samples.
     pub fn of_samples(kept: Option<Duration>) -> Self {
         Self { samples: kept, half_hours: kept, quarter_days: kept, five_minutes: Duration::ZERO }
     }
 
-    /// Which kept samples a merge makes of a span: only whole days have any.
+    /// The tiers that a compaction writes for a span. Only whole days have any.
     pub(crate) fn kinds(&self, span: Span) -> &'static [Kind] {
         match span {
             Span::Day if self.five_minutes.is_zero() => &Kind::USUAL,
@@ -67,7 +67,7 @@ impl Ladder {
         }
     }
 
-    /// How long samples of a kind are kept.
+    /// The retention of a tier.
     fn of(&self, kind: Kind) -> Option<Duration> {
         longer(
             self.samples,
@@ -79,19 +79,19 @@ impl Ladder {
         )
     }
 
-    /// How long anything is kept.
+    /// The longest retention of raw samples and all tiers.
     fn longest(&self) -> Option<Duration> {
         Kind::ALL.into_iter().fold(self.samples, |longest, kind| longer(longest, self.of(kind)))
     }
 }
 
 impl Retention {
-    /// The same for all tenants, and nothing is kept longer than all samples.
+    /// The same retention for all tenants, with no tier outliving the raw samples.
     pub fn of_all(kept: Option<Duration>) -> Self {
         Self { default: Ladder::of_samples(kept), ..Self::default() }
     }
 
-    /// All that are in use, each once.
+    /// The distinct policies in use.
     pub(crate) fn ladders(&self) -> Vec<Ladder> {
         let of_series = self.series.iter().map(|series| series.ladder);
         let all = self.tenants.values().copied().chain(of_series).chain([self.default]);
@@ -102,14 +102,14 @@ impl Retention {
         self.ladders().iter().all(|ladder| ladder.samples.is_none())
     }
 
-    /// The largest segments that merges make. Retention uses the same steps, because replicas must drop the same
-    /// samples whatever they have merged.
+    /// The span of the largest segments that compaction writes. Data expires in the same steps, because
+    /// replicas must drop the same samples regardless of what they have compacted.
     pub(crate) fn longest_span(&self) -> Span {
         let is_long = |ladder: &Ladder| ladder.longest().is_none_or(|kept| kept >= DAYS_MATTER);
         if self.ladders().iter().any(is_long) { Span::Day } else { Span::Window }
     }
 
-    /// Samples before it are not kept.
+    /// The timestamp before which samples have expired.
     fn cutoff(&self, kept: Option<Duration>, now_ms: i64) -> i64 {
         let Some(kept) = kept else { return i64::MIN };
         let cutoff = now_ms.saturating_sub(i64::try_from(kept.as_millis()).unwrap_or(i64::MAX));
@@ -117,7 +117,7 @@ impl Retention {
         cutoff.div_euclid(step).saturating_mul(step)
     }
 
-    /// From when on which samples are kept.
+    /// The expiry cutoffs of a policy at `now_ms`.
     pub(crate) fn cutoffs(&self, ladder: &Ladder, now_ms: i64) -> Cutoffs {
         let cutoff = |kept| self.cutoff(kept, now_ms);
         Cutoffs {
@@ -128,11 +128,11 @@ impl Retention {
     }
 }
 
-/// Samples before these times are not kept.
+/// The timestamps before which raw samples, each tier, and all data have expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cutoffs {
     pub(crate) samples: i64,
-    /// In the order of [`Kind::ALL`].
+    /// In the order of [`Tier::ALL`].
     pub(crate) kinds: [i64; Kind::ALL.len()],
     pub(crate) everything: i64,
 }
@@ -143,12 +143,12 @@ impl Cutoffs {
     }
 }
 
-/// The state that a round of retention left in a shard: with the same segments and cutoffs, another round would
+/// The state that a retention round left in a shard. With the same segments and cutoffs, another round would
 /// find nothing to do.
 #[derive(Debug)]
 pub(crate) struct Settled {
-    /// A changed list has another address. This does not keep it alive: files are removed with the last reference
-    /// to them.
+    /// Identifies the segment list by its address. The reference is weak because files are only removed with
+    /// the last reference to them.
     pub(crate) segments: Weak<Vec<Arc<Segment>>>,
     pub(crate) cutoffs: BTreeSet<Cutoffs>,
 }

@@ -1,7 +1,9 @@
-//! The downsampled data of one series and day, in all of its tiers, and the operations that keep these consistent.
+//! The downsampled data of one series and day in all of its tiers, and the operations that keep the tiers
+//! consistent.
 //!
-//! All tiers count the same samples. A coarse tier may hold the finer samples of another one, but never the other way round. So wherever
-//! a deletion or a late sample cannot be expressed in a coarse tier, that tier takes over the samples of the finest one.
+//! All tiers count the same samples. A coarse tier may hold the finer samples of another one, but never the
+//! other way round. So wherever a deletion or a late sample cannot be expressed in a coarse tier, that tier
+//! takes over the samples of the finest one.
 
 use std::ops::Range;
 
@@ -12,16 +14,17 @@ use crate::segments::kept::{Kept, Kind};
 use crate::segments::writer::KEPT_SAMPLES_MAX;
 
 const FINEST_FIRST: [Kind; 3] = [Kind::FiveMinutes, Kind::HalfHours, Kind::QuarterDays];
-/// Late samples are stored as they are while the finest tier stays below this weight: a day of a series must fit into a frame of an export.
+/// Late samples are stored without downsampling while the finest tier stays below this weight. A day of a
+/// series must fit into one frame of an export.
 const UNTHINNED_WEIGHT_MAX: usize = 8192;
 
-/// Kept samples of a series and day.
+/// An encoded chunk of one tier's downsampled data for a series and day.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptChunk {
     pub(crate) kind: Kind,
     /// Milliseconds, ascending.
     pub(crate) timestamps: Vec<i64>,
-    /// Values, and what is known of the others.
+    /// The encoded values, omitted counts and aggregates.
     pub(crate) bytes: Vec<u8>,
 }
 
@@ -49,12 +52,12 @@ fn chunks_of(kind: Kind, kept: &Kept) -> Vec<KeptChunk> {
 struct Tier {
     parts: Vec<ThinnedPart>,
     times: Vec<i64>,
-    /// The number of omitted samples before each.
+    /// The number of omitted samples before each retained sample.
     counts: Vec<u32>,
 }
 
 impl Tier {
-    /// `None` if a part is damaged.
+    /// Decodes the timestamps and counts of the parts. Returns `None` if a part is corrupt.
     fn decode(parts: Vec<ThinnedPart>) -> Option<Self> {
         let tier = Self { parts, ..Self::default() };
         let Kept { timestamps, thinned, .. } = tier.joined()?;
@@ -111,7 +114,7 @@ impl Tier {
     }
 }
 
-/// The tiers of floats, or of histograms, in the order of [`FINEST_FIRST`]. One that has expired is `None`.
+/// The tiers of floats, or of histograms, in the order of [`FINEST_FIRST`]. An expired tier is `None`.
 #[derive(Clone, Debug, Default)]
 struct Tiers([Option<Tier>; 3]);
 
@@ -155,23 +158,24 @@ impl Tiers {
     }
 }
 
-/// The downsampled data of a series and day. Methods that return an `Option` return `None` if the data is damaged.
+/// The downsampled data of a series and day. Methods that return an `Option` return `None` if the data is
+/// corrupt.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Downsampled {
-    /// Of floats, and of histograms.
+    /// The tiers of the floats, and those of the histograms.
     types: [Tiers; 2],
 }
 
 /// The result of combining the raw samples of a series and day with its downsampled data.
 #[derive(Debug)]
 pub(crate) enum Combined {
-    /// Every sample is known.
+    /// No gaps remain, so the series is raw again.
     Raw(SeriesColumns),
     Downsampled(Downsampled),
 }
 
 impl Downsampled {
-    /// `parts`: ascending within each kind and type.
+    /// Builds the data from chunk parts, which must ascend within each tier and sample type.
     pub(crate) fn from_parts(parts: impl IntoIterator<Item = (Kind, ThinnedPart)>) -> Option<Self> {
         let mut sorted: [[Vec<ThinnedPart>; 3]; 2] = Default::default();
         for (kind, part) in parts {
@@ -191,7 +195,7 @@ impl Downsampled {
         Self::from_parts(chunks.iter().map(|chunk| (chunk.kind, chunk.to_part())))
     }
 
-    /// The chunks of raw samples, as a compaction makes them.
+    /// Downsamples raw samples into chunks, as a compaction does.
     pub(crate) fn chunks_of_raw(raw: &SeriesColumns, kinds: &[Kind]) -> Vec<KeptChunk> {
         let lens = [raw.timestamps.len(), raw.histograms.timestamps.len()];
         let of_kind = |kind: &Kind| {
@@ -210,7 +214,7 @@ impl Downsampled {
         Some(chunks)
     }
 
-    /// The parts of one kind: floats, then histograms.
+    /// The parts of one tier: floats, then histograms.
     pub(crate) fn parts(&self, kind: Kind) -> impl Iterator<Item = &ThinnedPart> {
         self.tiers(kind).flat_map(|tier| &tier.parts)
     }
@@ -224,7 +228,7 @@ impl Downsampled {
         self.tiers(kind).next().is_some()
     }
 
-    /// How many samples it stands for.
+    /// The number of raw samples that the data represents.
     pub(crate) fn count(&self) -> u64 {
         self.types.iter().map(Tiers::count).sum()
     }
@@ -290,7 +294,8 @@ impl Downsampled {
     }
 }
 
-/// Downsamples some of the floats (type 0) or histograms of a series. Without a kind, all of them are kept.
+/// Downsamples some of the floats (type 0) or histograms of a series. Without a tier, all of them are
+/// retained.
 fn thin(raw: &SeriesColumns, (of_type, piece): (usize, Range<usize>), kind: Option<Kind>) -> Kept {
     let (mut kept, histograms) = (Kept::default(), &raw.histograms);
     let times = &[&raw.timestamps, &histograms.timestamps][of_type][piece.clone()];

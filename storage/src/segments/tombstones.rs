@@ -1,18 +1,21 @@
-//! Deletes series: durable tombstones hide samples at once, until merges remove them for good.
+//! Deletes series with durable tombstones, which hide samples at once until compaction removes them
+//! permanently.
 //!
 //! A tombstone is resolved when it is created: heads are flushed, so that all current samples are in segments
 //! with lower numbers, and the matchers become a set of ordinals. Later samples are in segments with higher
-//! numbers, so they stay, whatever their time. A tombstone is removed when it concerns no live segment any more.
+//! numbers, so they stay, regardless of their timestamp. A tombstone is removed when it no longer affects any
+//! live segment.
 //!
-//! After a crash, the log must not bring a deleted sample back into memory, where no tombstone hides it. A flush
-//! keeps in the log what was appended after it began. So a deletion flushes twice, even if nothing is in memory:
-//! the first flush moves the samples to disk, and the second one removes them from the log. Samples that the
-//! second one moves are above the tombstone and stay. Exemplars are deleted from memory, and the first flush
-//! deletes their rows. If nothing matches, nothing is flushed.
+//! After a crash, the WAL must not bring a deleted sample back into memory, where no tombstone hides it. A
+//! flush leaves samples in the WAL that were appended after it began. So a deletion flushes twice, even if
+//! nothing is in memory: the first flush moves the samples to disk, and the second one removes them from the
+//! WAL. Samples that the second flush writes are newer than the tombstone and stay. Exemplars are deleted
+//! from memory, and the first flush deletes their rows. If nothing matches, nothing is flushed.
 //!
-//! The replicas of a shard agree on deletions and number them. Each replica stores the last one that it has
-//! carried out, in the same write as its tombstones. It imports samples from another replica (`import.rs`) only
-//! if that has carried out the same ones: otherwise a deleted sample would come back as a new one.
+//! The replicas of a shard agree on deletions and number them. Each replica stores the number of the last one
+//! that it has applied, in the same write as its tombstones. It imports samples from another replica
+//! (`import.rs`) only if that replica has applied the same deletions; otherwise a deleted sample would come
+//! back as a new one.
 
 use std::sync::Arc;
 
@@ -27,18 +30,18 @@ use crate::segments::keys::Tombstone;
 use crate::segments::mask::visible_ordinals;
 use crate::segments::past;
 
-/// What the replicas of a shard agreed to delete.
+/// Deletions that the replicas of a shard have agreed on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgreedDeletions {
-    /// Of which shard.
+    /// The shard.
     pub shard: ShardId,
-    /// The number of the last of them; numbers of a shard only grow.
+    /// The number of the last of these deletions. A shard's deletion numbers only increase.
     pub through: u64,
-    /// What is deleted.
+    /// The series and time ranges to delete.
     pub selections: Vec<Selection>,
 }
 
-/// What to delete in one shard.
+/// The selections to delete in one shard.
 struct Order {
     shard: Arc<Shard>,
     selections: Vec<Selection>,
@@ -58,7 +61,7 @@ pub(crate) fn delete_agreed(store: &Store, agreed: Vec<AgreedDeletions>) -> Resu
     carry_out(store, agreed.into_iter().map(order).collect(), &deleted)
 }
 
-/// `deleted`: the agreed deletions that are done then.
+/// Applies deletions. `deleted` lists the agreed deletions that this completes.
 fn carry_out(store: &Store, orders: Vec<Order>, deleted: &[(ShardId, u64)]) -> Result<u64, StorageError> {
     for Selection { start, end, .. } in orders.iter().flat_map(|order| &order.selections) {
         if start > end {

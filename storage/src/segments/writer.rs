@@ -1,7 +1,7 @@
-//! Writing a segment: one shard's samples of one span of time, cut into chunks, packed into pages.
+//! Writes a segment: cuts one shard's samples of one span into chunks, and packs those into pages.
 //!
-//! A flush and a merge write through this file, so a segment's bytes depend on its samples only. Series come
-//! in the order of their [`SeriesKey`].
+//! Flushes and compactions both write through this file, so a segment's bytes depend only on its samples.
+//! Series come in the order of their [`SeriesKey`].
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,14 +16,15 @@ use crate::segments::kept::Kept;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, Window};
 use crate::segments::page::{CHUNK_SAMPLES_MAX, FinishedPage, PageWriter};
 
-/// Most samples of one series in a segment: as many as a window of 2 h has milliseconds. So pages can number its
-/// chunks.
+/// Maximum number of samples of one series in a segment: one per millisecond of a 2 h window. This lets pages
+/// number its chunks.
 pub(crate) const SERIES_SAMPLES_MAX: usize = if cfg!(test) { 20_000 } else { 7_200_000 };
 
-/// Kept samples of one chunk: a week of half-hours. Whoever reads a day decodes little more.
+/// Maximum number of samples in a downsampled chunk: about a week of the 30-minute tier. A read of one day
+/// then decodes little extra.
 pub(crate) const KEPT_SAMPLES_MAX: usize = 1024;
 
-/// Samples of one series, of either kind: times strictly ascending, none of them in both.
+/// The floats and histograms of one series. Timestamps are strictly ascending, and none occurs in both.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Samples<'a> {
     pub(crate) floats: (&'a [i64], &'a [f64]),
@@ -40,7 +41,7 @@ impl<'a> Samples<'a> {
     }
 }
 
-/// A table file that exists only once it has a row. Its segments are of one window.
+/// A table file that is only created with its first row. All of its segments have the same window.
 pub(crate) struct LazyTable<'a> {
     file: LazyFile<'a>,
     pages: PageWriter,
@@ -57,7 +58,7 @@ impl<'a> LazyTable<'a> {
         Self { file: LazyFile { rocks, path, table: None }, pages: PageWriter::new(window.start()) }
     }
 
-    /// Completes and syncs the file. Its path and size in bytes; `None` if it had no row.
+    /// Completes and syncs the file. Returns its path and size in bytes, or `None` if it had no rows.
     pub(crate) fn finish(self) -> Result<Option<(PathBuf, u64)>, StorageError> {
         self.file.table.map(Table::finish).transpose()
     }
@@ -73,7 +74,7 @@ impl LazyFile<'_> {
     }
 }
 
-/// Cuts all samples of a series into chunks, which complete pages now and then.
+/// Cuts all samples of a series into chunks, and passes each completed page to `put`.
 pub(crate) fn push_samples(
     pages: &mut PageWriter,
     series: SeriesKey,
@@ -117,7 +118,8 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
         Self { table, written }
     }
 
-    /// Adds all samples of a series in the span, at least one and at most [`SERIES_SAMPLES_MAX`]. `series` ascends.
+    /// Adds all samples of a series in the span, at least one and at most [`SERIES_SAMPLES_MAX`]. Series must
+    /// come in ascending order.
     pub(crate) fn push(
         &mut self,
         series: SeriesKey,
@@ -131,7 +133,8 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
         Ok(())
     }
 
-    /// Adds what is kept of a series in the span: floats before histograms, `part` by `part`. `series` ascends. Returns the next part.
+    /// Adds the downsampled data of a series in the span, starting at `part`. Series must come in ascending
+    /// order, with floats before histograms. Returns the next part number.
     pub(crate) fn push_kept(
         &mut self,
         (series, mut part): (SeriesKey, u16),
@@ -153,7 +156,7 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
         Ok(part)
     }
 
-    /// Counts samples of a series.
+    /// Updates the segment's statistics with samples of a series.
     fn add(&mut self, ordinal: u32, timestamps: &[i64]) {
         if let (Some(first), Some(last)) = (timestamps.first(), timestamps.last()) {
             self.written.samples += timestamps.len() as u64;
@@ -163,18 +166,18 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
         }
     }
 
-    /// Another ordinal of the series that was pushed last.
+    /// Adds another ordinal of the series that was pushed last.
     pub(crate) fn add_ordinal(&mut self, ordinal: u32) {
         self.written.ordinals.insert(ordinal);
     }
 
-    /// Completes the segment. `None` if nothing was added.
+    /// Completes the segment. Returns `None` if nothing was added.
     pub(crate) fn finish(self) -> Result<Option<Segment>, StorageError> {
         let written = self.finish_kept()?;
         Ok((!written.ordinals.is_empty()).then_some(written))
     }
 
-    /// Completes the segment, also if nothing was added.
+    /// Completes the segment, even if nothing was added.
     pub(crate) fn finish_kept(mut self) -> Result<Segment, StorageError> {
         if let Some(page) = self.table.pages.finish(None) {
             self.table.file.put(self.written.key, &page)?;

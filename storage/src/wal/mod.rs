@@ -1,11 +1,11 @@
-//! The write-ahead log: every write is stored here before it is acknowledged.
+//! The write-ahead log (WAL): every write is stored here before it is acknowledged.
 //!
-//! A node has one log for all shards, one thread that writes it ([`Wal`]), and files `wal/00000001.wal` and on.
-//! Appenders submit framed records; the thread takes all waiting records, writes them with one write, calls
-//! fdatasync once, and completes all waiting appends. The next group forms meanwhile. If no append waits for
-//! fdatasync, a group may be written piece by piece before it is synced (`durability.rs`).
+//! A node has one WAL for all shards, one thread that writes it ([`Wal`]), and files `wal/00000001.wal` and
+//! up. Appenders submit framed records; the thread takes all waiting records, writes them with one write,
+//! calls fdatasync once, and completes all waiting appends. The next group forms meanwhile. If no append
+//! waits for fdatasync, a group may be written piece by piece before it is synced (`durability.rs`).
 //!
-//! Segment file: a header of 40 bytes, then records.
+//! A WAL file has a header of 40 bytes, followed by records.
 //!
 //! | header field | bytes | content |
 //! |---|---|---|
@@ -13,7 +13,7 @@
 //! | version | 4 | 3; 2 had no packed records |
 //! | number | 8 | as in the file's name |
 //! | salt | 8 | random; the marks of this file repeat it |
-//! | previous end | 8 | every byte before it of the log file before is durable, and what follows there is void |
+//! | previous end | 8 | the end of the previous WAL file: every byte before it is durable, and anything after it is ignored |
 //! | checksum | 4 | CRC-32C of the 36 bytes before |
 //!
 //! | record field | bytes | content |
@@ -22,25 +22,24 @@
 //! | checksum | 4 | CRC-32C of the payload |
 //! | payload | length | first byte: 1 = mark, 2 = append, 3 = packed appends (`record.rs`) |
 //!
-//! **What damage means.** A group of records starts with a *mark*, which holds the salt and its own offset
-//! in the file. The thread writes a group only after fdatasync of the group before returned, so a mark at
-//! offset `p` proves that every byte below `p` was durable. Hence, when a record does not check:
+//! **Detecting corruption.** A group of records starts with a *mark*, which holds the salt and its own offset
+//! in the file. The thread writes a group only after the fdatasync of the previous group returned, so a mark
+//! at offset `p` proves that every byte below `p` was durable. A record that fails validation is therefore:
+//! - Corruption, if it is in a WAL file other than the last, before the end that the next file states.
+//! - Corruption, if it is in the last file and a valid mark follows it.
+//! - The torn tail of a power cut, if it is in the last file and no valid mark follows it. Nothing in the
+//!   last group was acknowledged unless its fdatasync returned, so the tail is cut off.
 //!
-//! * in a log file that is not the last, before the end that the next one states: corruption;
-//! * in the last one, with a valid mark behind it: corruption;
-//! * in the last one, with no valid mark behind it: the torn tail of a power cut. Nothing in the
-//!   last group was acknowledged unless its fdatasync returned; the tail is cut off.
+//! Only one kind of corruption looks like a torn tail: corruption of the very last group after it was
+//! acknowledged, unless the durable position (`position.rs`) proves it. To keep this gap short, the WAL gets
+//! an additional closing mark after a second without writes, and when it is closed.
 //!
-//! Only one kind of damage looks like a torn tail: damage to the very last group after it was acknowledged,
-//! unless the durable position (`position.rs`) proves it. To keep this gap short, a log gets an additional
-//! closing mark after a second without writes, and when it is closed.
-//!
-//! Starting always begins a new log file, so a file is never appended to by two processes.
+//! Startup always begins a new WAL file, so two processes never append to the same file.
 //!
 //! **After an error** of write or fdatasync, the file is never written or synced again: the kernel may have
-//! dropped what it could not write, and a second fdatasync would not tell. The group goes to a new log file,
-//! whose header says where the old one ends, and is acknowledged from there. If that fails too, nothing is
-//! acknowledged any more.
+//! dropped the data that it could not write, and a second fdatasync would not report that. The group goes to
+//! a new WAL file, whose header says where the old one ends, and is acknowledged from there. If that fails
+//! too, nothing is acknowledged any more.
 
 mod position;
 mod record;
@@ -62,7 +61,7 @@ use crate::wire::Reader;
 
 const MAGIC: &[u8; 8] = b"SATRNWAL";
 const VERSION: u32 = 3;
-/// The oldest version that is read.
+/// The oldest readable version.
 const VERSION_MIN: u32 = 2;
 /// Number of the first log file of a data directory.
 pub(crate) const FIRST_LOG_FILE: u64 = 1;
@@ -72,7 +71,7 @@ fn log_file_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:08}.wal"))
 }
 
-/// The numbers of the log files in `dir`, ascending. Other files are left alone.
+/// The numbers of the WAL files in `dir`, ascending. Other files are ignored.
 pub(crate) fn list_log_files(dir: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -89,7 +88,7 @@ pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// What the head of a log file says.
+/// The header of a WAL file.
 #[derive(Clone, Copy, Debug)]
 struct Header {
     number: u64,
@@ -109,7 +108,7 @@ impl Header {
         header
     }
 
-    /// The valid header of log file `number`.
+    /// Decodes the header of WAL file `number`. Returns `None` if it is invalid.
     fn decode(bytes: &[u8], number: u64) -> Option<Self> {
         let mut reader = Reader::new(bytes.get(..HEADER_BYTES)?);
         let checked = &bytes[..HEADER_BYTES - 4];
@@ -122,7 +121,7 @@ impl Header {
     }
 }
 
-/// Creates a log file, durable with its name before this returns.
+/// Creates a WAL file. The file and its name are durable when this returns.
 fn create_log_file(dir: &Path, header: Header) -> io::Result<File> {
     let mut file = OpenOptions::new().write(true).create_new(true).open(log_file_path(dir, header.number))?;
     file.write_all(&header.encode())?;

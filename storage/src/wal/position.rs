@@ -1,8 +1,8 @@
-//! The durable position: how much of the log was synced, stored outside of the log.
+//! The durable position: the synced length of the WAL, stored outside of the WAL.
 //!
-//! Without it, a log that lost its end looks like one that never had it. The file is written about once a second,
-//! after fdatasync returned, and synced only when the log is closed: it may lag behind the log, but is never
-//! ahead. So a log that ends before the position has lost acknowledged data.
+//! Without it, a WAL that lost its end looks like one that never had it. The file is written about once a
+//! second, after fdatasync returned, and synced only when the WAL is closed: it may lag behind the WAL, but
+//! is never ahead. So a WAL that ends before the position has lost acknowledged data.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
@@ -26,7 +26,7 @@ use crate::wire::Reader;
 const MAGIC: &[u8; 8] = b"SATRNPOS";
 const BYTES: usize = 28;
 
-/// The file, open for writing.
+/// The position file, open for writing.
 #[derive(Debug)]
 pub(super) struct PositionFile(File);
 
@@ -35,7 +35,7 @@ impl PositionFile {
         OpenOptions::new().write(true).create(true).truncate(false).open(path).map(Self)
     }
 
-    /// Stores that every byte of `log_file` before `offset` is durable.
+    /// Records that every byte of `log_file` before `offset` is durable.
     pub(super) fn note(&self, log_file: u64, offset: u64) -> io::Result<()> {
         self.0.write_all_at(&encode(log_file, offset), 0)
     }
@@ -62,8 +62,8 @@ fn decode(bytes: &[u8]) -> Option<(u64, u64)> {
     valid.then_some((log_file, offset))
 }
 
-/// An error if the log in `dir`, of which log files below `replay_from` are not needed any more, ends before
-/// the position in `path`.
+/// Returns an error if the WAL in `dir` ends before the position stored in `path`. WAL files below
+/// `replay_from` are no longer needed.
 pub(crate) fn check_position(
     path: &Path,
     dir: &Path,

@@ -1,4 +1,4 @@
-//! The records of the log. A record carries everything needed to apply it, given the records before.
+//! The format of WAL records. A record carries everything needed to apply it, given the earlier records.
 //!
 //! Mark, payload of 17 bytes:
 //!
@@ -56,12 +56,12 @@ use crate::wire::Reader;
 const KIND_MARK: u8 = 1;
 const KIND_APPEND: u8 = 2;
 const KIND_PACKED: u8 = 3;
-/// Less is not worth the trouble.
+/// Groups smaller than this are not worth compressing.
 const PACKED_BYTES_MIN: usize = 512;
 /// Length and checksum.
 pub(super) const FRAME_BYTES: usize = 8;
 pub(super) const MARK_BYTES: usize = FRAME_BYTES + 17;
-/// Largest payload. A batch is far smaller: the front door bounds requests at 32 MiB.
+/// Largest payload. A batch is far smaller, because the HTTP API limits requests to 32 MiB.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 256 << 20;
 
 /// The part of a batch that is to be stored: series with their ordinals, and columns borrowed from the batch.
@@ -85,7 +85,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) metadata: Vec<&'a MetricMetadata>,
 }
 
-/// An append as the log holds it.
+/// An append as decoded from the WAL.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct AppendRecord {
     pub(crate) shard: ShardId,
@@ -100,11 +100,11 @@ pub(crate) struct AppendRecord {
     pub(crate) histogram_series: Vec<(u32, usize)>,
     pub(crate) histogram_timestamps: Vec<i64>,
     pub(crate) histograms: Vec<Arc<Histogram>>,
-    /// `None`: neither exemplars nor metadata.
+    /// `None` if the record has neither exemplars nor metadata.
     pub(crate) notes: Option<Box<LoggedNotes>>,
 }
 
-/// Exemplars and metadata as the log holds them.
+/// The exemplars and metadata of a WAL record.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LoggedNotes {
     /// By series: fingerprint, labels, exemplars.
@@ -119,7 +119,7 @@ pub(super) enum Record {
         offset: u64,
     },
     Append(AppendRecord),
-    /// Each with its length, unpacked and framed.
+    /// The records of a packed group, each with its uncompressed, framed length.
     Packed(Vec<(AppendRecord, usize)>),
 }
 
@@ -179,7 +179,7 @@ pub(super) fn put_group(records: &[Vec<u8>], scratch: &mut Vec<u8>, out: &mut Ve
 }
 
 impl Plan<'_> {
-    /// Whether the log has nothing to remember of it.
+    /// Whether the plan has nothing to write to the WAL.
     pub(crate) fn is_empty(&self) -> bool {
         let no_notes = self.exemplars.is_empty() && self.metadata.is_empty();
         self.new_series.is_empty() && self.series.is_empty() && self.histograms.is_empty() && no_notes
@@ -237,7 +237,7 @@ impl Plan<'_> {
     }
 }
 
-/// Appends which series have how many samples, and all their times.
+/// Appends the ordinal and sample count of each series, and all their timestamps.
 fn put_series(out: &mut Vec<u8>, series: &[(u32, Range<usize>)], timestamps: &[i64]) {
     put_varint(out, series.len() as u64);
     let mut last = 0;
@@ -256,7 +256,8 @@ fn put_series(out: &mut Vec<u8>, series: &[(u32, Range<usize>)], timestamps: &[i
     }
 }
 
-/// Takes the record at the start of `bytes`: it and its length with the frame. `None` if it does not check.
+/// Decodes the record at the start of `bytes`, and returns it with its framed length. Returns `None` if it is
+/// invalid.
 pub(super) fn decode(bytes: &[u8]) -> Option<(Record, usize)> {
     let payload = checked_payload(bytes)?;
     let mut reader = Reader::new(payload);
@@ -273,7 +274,7 @@ fn checked_payload(bytes: &[u8]) -> Option<&[u8]> {
     let mut reader = Reader::new(bytes);
     let len = usize::try_from(reader.u32()?).ok()?;
     let checksum = reader.u32()?;
-    // A payload of length 0 would let a file of zero bytes check.
+    // Accepting length 0 would make a file of zero bytes valid.
     if len == 0 || len > PAYLOAD_BYTES_MAX {
         return None;
     }
@@ -284,7 +285,8 @@ fn checked_payload(bytes: &[u8]) -> Option<&[u8]> {
 fn decode_packed(reader: &mut Reader<'_>) -> Option<Vec<(AppendRecord, usize)>> {
     let size = usize::try_from(reader.u32()?).ok().filter(|size| *size <= PAYLOAD_BYTES_MAX)?;
     let packed = reader.rest();
-    // LZ4 packs at most 255 bytes into one, so a damaged size does not take memory for nothing.
+    // LZ4 compresses at most 255 bytes into one, so this keeps a corrupt size from causing a large
+    // allocation.
     if size / 256 > packed.len() {
         return None;
     }
@@ -363,7 +365,7 @@ fn read_notes(reader: &mut Reader<'_>) -> Option<LoggedNotes> {
     Some(LoggedNotes { exemplars, metadata })
 }
 
-/// Series and how many samples each has; all their times.
+/// Reads the ordinal and sample count of each series, and all their timestamps.
 #[expect(clippy::type_complexity, reason = "two columns")]
 fn read_series(reader: &mut Reader<'_>) -> Option<(Vec<(u32, usize)>, Vec<i64>)> {
     let mut series = Vec::with_capacity(reader.clone().count()?);
@@ -574,7 +576,7 @@ mod tests {
             frame.extend_from_slice(&lz4_flex::block::compress(&damaged));
             assert_eq!(decode(&finish_frame(frame).expect("small")), None, "byte {at}");
         }
-        // Noise stays as it is, and so does what is small.
+        // Incompressible and small groups are not packed.
         let noise = (0..700_u64)
             .map(|i| (i + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_pow(3).to_le_bytes()[6]);
         let noise: Vec<u8> = noise.collect();
@@ -587,7 +589,7 @@ mod tests {
 
     #[test]
     fn packed_bytes_are_pinned() {
-        // Logs written by earlier versions must stay readable: this must never be refused.
+        // WALs written by earlier versions must stay readable, so this must never be rejected.
         let mut frame = start_frame(0);
         frame.extend_from_slice(&[KIND_PACKED, 21, 0, 0, 0]);
         // An LZ4 block of 21 literal bytes: an append of one sample.

@@ -1,7 +1,7 @@
-//! Replays the log at start: applies every record, cuts off a torn tail, and refuses damage.
+//! Replays the WAL at startup: applies every record, cuts off a torn tail, and fails on corruption.
 //!
-//! `wal/mod.rs` defines what counts as damage and what as a torn tail. Cutting is idempotent: a second power cut
-//! during it changes nothing. Everything that was read is durable when the replay ends.
+//! `wal/mod.rs` defines what counts as corruption and what as a torn tail. Cutting is idempotent: a second
+//! power cut during it changes nothing. Everything that was read is durable when the replay ends.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -13,7 +13,7 @@ use super::{FIRST_LOG_FILE, HEADER_BYTES, Header, list_log_files, log_file_path,
 use crate::error::StorageError;
 use crate::exchange::snapshot::LogPosition;
 
-/// What the log held.
+/// The result of a WAL replay.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     /// Number for the next log file.
@@ -27,13 +27,13 @@ pub(crate) struct Replayed {
 }
 
 impl Replayed {
-    /// The end of the log; the very beginning if there is none.
+    /// The end of the WAL, or the default position if there are no files.
     pub(crate) fn end(&self) -> LogPosition {
         end_of(&self.sizes)
     }
 }
 
-/// The end of the last of these log files, of which the sizes are given.
+/// The end of the last of the WAL files with these sizes.
 pub(super) fn end_of(sizes: &BTreeMap<u64, u64>) -> LogPosition {
     let last = sizes.last_key_value();
     last.map_or(LogPosition::default(), |(log_file, offset)| LogPosition {
@@ -42,19 +42,19 @@ pub(super) fn end_of(sizes: &BTreeMap<u64, u64>) -> LogPosition {
     })
 }
 
-/// Takes what the log holds.
+/// Receives the records of a WAL replay.
 pub(crate) trait Sink {
-    /// Applies a record with so many bytes in the log. Returns a description if this record, or one since the
-    /// last [`Sink::settle`], is inconsistent.
+    /// Applies a record that takes `bytes` bytes in the WAL. The error describes an inconsistency in this
+    /// record, or in one since the last [`ReplaySink::end_file`].
     fn record(&mut self, record: AppendRecord, bytes: usize) -> Result<(), String>;
 
-    /// Returns when all records so far are applied: a log file ends here.
+    /// Called at the end of each WAL file. Returns when all records so far are applied.
     fn settle(&mut self) -> Result<(), String> {
         Ok(())
     }
 
-    /// A place to move what was applied to the database, and note that replay starts at log file `next`, which is
-    /// there. Returns whether it did.
+    /// Lets the sink flush the applied records to the database and record that replay starts at the existing
+    /// WAL file `next`. Returns whether it did.
     fn make_room(&mut self, _next: u64) -> Result<bool, StorageError> {
         Ok(false)
     }
@@ -72,9 +72,9 @@ pub(crate) fn bytes_from(dir: &Path, first: u64) -> io::Result<u64> {
     log_files.map(|number| Ok(fs::metadata(log_file_path(dir, number))?.len())).sum()
 }
 
-/// Applies the log in `dir` from log file `replay_from` on. Older log files are removed: their samples are
-/// flushed. `None` means that the database knows of no flush, so the log must be there from its beginning:
-/// that is how a lost database is noticed.
+/// Applies the WAL in `dir` from file `replay_from` on. Older files are removed, because their samples are
+/// flushed. `None` means that the database knows of no flush, so the WAL must be complete from its first
+/// file; this detects a lost database.
 pub(crate) fn replay(
     dir: &Path,
     replay_from: Option<u64>,
@@ -83,7 +83,7 @@ pub(crate) fn replay(
     walk(dir, replay_from, Files::Settle, sink)
 }
 
-/// As [`replay`], and with the same verdict, but no file is changed or removed.
+/// Like [`replay`], with the same result, but no file is changed or removed.
 pub(crate) fn inspect(
     dir: &Path,
     replay_from: Option<u64>,
@@ -92,12 +92,12 @@ pub(crate) fn inspect(
     walk(dir, replay_from, Files::Keep, sink)
 }
 
-/// What to do with files that are not needed, and with torn tails.
+/// Whether a replay may modify the WAL files.
 #[derive(Clone, Copy, PartialEq)]
 enum Files {
-    /// They go.
+    /// Obsolete files are removed, and torn tails are cut off.
     Settle,
-    /// They stay as they are.
+    /// All files stay unchanged.
     Keep,
 }
 
@@ -131,7 +131,7 @@ fn walk(
         let required = replay_from == Some(*number);
         let place_in_log = LogFilePlace { dir, number: *number, place, required, files };
         replay_log_file(&place_in_log, &mut replayed, sink)?;
-        // Whether the next one is there for good, its header says.
+        // A valid header proves that the next file exists durably.
         if matches!(place, Place::Inner { end: Some(_) }) && sink.make_room(number + 1)? {
             for number in replayed.sizes.extract_if(..=number, |_, _| true).map(|(number, _)| number) {
                 let path = log_file_path(dir, number);
@@ -148,20 +148,21 @@ fn walk(
 
 #[derive(Clone, Copy, PartialEq)]
 enum Place {
-    /// `end`: where it ends, if the next log file came to say so before the power went.
+    /// A file other than the last. `end` is its end, if the next file's header was written before a power
+    /// cut.
     Inner {
         end: Option<usize>,
     },
     Last,
 }
 
-/// What log file `number` says of the one before it.
+/// The end of the previous file, as the header of WAL file `number` states it.
 fn read_previous_end(dir: &Path, number: u64) -> Result<Option<usize>, StorageError> {
     let path = log_file_path(dir, number);
     let mut bytes = Vec::with_capacity(HEADER_BYTES);
     let read = File::open(&path).and_then(|file| file.take(HEADER_BYTES as u64).read_to_end(&mut bytes));
     match read {
-        // That it is missing is reported when it is its turn.
+        // The missing file is reported when its turn comes.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(|e| StorageError::io("read", &path, e))?,
     };
@@ -173,12 +174,13 @@ fn corrupt(path: &Path, offset: usize, reason: impl Into<String>) -> StorageErro
     StorageError::Corrupt { path: path.into(), offset: offset as u64, reason: reason.into() }
 }
 
-/// One log file of those that are replayed.
+/// One WAL file to replay.
 struct LogFilePlace<'a> {
     dir: &'a Path,
     number: u64,
     place: Place,
-    /// Its header was durable before the database said that replay needs it.
+    /// Whether the file must be valid, because its header was durable before the database recorded that
+    /// replay needs it.
     required: bool,
     files: Files,
 }
@@ -195,7 +197,7 @@ fn replay_log_file(
         if place != Place::Last || required || bytes.len() > HEADER_BYTES {
             return Err(corrupt(&path, 0, "the header of the WAL file is damaged"));
         }
-        // The power went while the file was created: nothing was ever written to it.
+        // The power failed while the file was being created, so nothing was ever written to it.
         if files == Files::Settle {
             fs::remove_file(&path).map_err(|e| StorageError::io("remove", &path, e))?;
             sync_dir(dir).map_err(|e| StorageError::io("sync", dir, e))?;
@@ -209,7 +211,7 @@ fn replay_log_file(
                 format!("the WAL file is truncated: the next one says that {end} bytes were durable");
             return Err(corrupt(&path, bytes.len(), reason));
         }
-        // The rest was written with an error. If it was acknowledged, it is in the next log file.
+        // The rest belongs to a failed write. If it was acknowledged, it is in the next WAL file.
         bytes.truncate(end);
     }
     let mut at = HEADER_BYTES;
@@ -245,8 +247,8 @@ fn replay_log_file(
     }
     sink.settle().map_err(|reason| corrupt(&path, at, reason))?;
     if files == Files::Settle && !matches!(place, Place::Inner { end: Some(_) }) {
-        // A killed process may have written data that it did not sync, and that was just read: from here on the
-        // log relies on it.
+        // A killed process may have written data that it did not sync. That data was just read, and the WAL
+        // relies on it from here on.
         File::open(&path).and_then(|file| file.sync_all()).map_err(|e| StorageError::io("sync", &path, e))?;
     }
     replayed.sizes.insert(number, at as u64);
@@ -254,7 +256,7 @@ fn replay_log_file(
     Ok(())
 }
 
-/// An error if the bad record at `at` is known to have been durable.
+/// Returns an error if the invalid record at `at` is known to have been durable.
 fn refuse_damage(path: &Path, bytes: &[u8], at: usize, salt: u64, place: Place) -> Result<(), StorageError> {
     if place != Place::Last {
         return Err(corrupt(path, at, "a WAL record is damaged in a file that is not the last one"));
@@ -268,12 +270,12 @@ fn refuse_damage(path: &Path, bytes: &[u8], at: usize, salt: u64, place: Place) 
     }
 }
 
-/// The offset of a valid mark behind `at`.
+/// The offset of the first valid mark after `at`.
 fn find_mark(bytes: &[u8], at: usize, salt: u64) -> Option<usize> {
     let salted = salt.to_le_bytes();
     (at + 1..(bytes.len() + 1).saturating_sub(MARK_BYTES)).find(|p| {
         let candidate = &bytes[*p..*p + MARK_BYTES];
-        // Nearly every place fails this comparison, which is much cheaper than a checksum.
+        // Nearly every offset fails this comparison, which is much cheaper than a checksum.
         candidate[FRAME_BYTES + 1..FRAME_BYTES + 9] == salted
             && candidate == encode_mark(salt, *p as u64).as_slice()
     })

@@ -1,4 +1,5 @@
-//! Tests of the log as a whole: what is acknowledged comes back, damage is found, tails are cut.
+//! Tests of the WAL as a whole: acknowledged records are replayed, corruption is detected, and torn tails are
+//! cut.
 
 use std::fs;
 use std::path::Path;
@@ -40,7 +41,7 @@ fn read_from(dir: &Path, from: Option<u64>) -> Result<Vec<AppendRecord>, Storage
     Ok(records)
 }
 
-/// The log in `dir`, and the records that it held.
+/// Opens the WAL, and returns it with its replayed records.
 fn open(options: WalOptions) -> Result<(Wal, Vec<AppendRecord>), StorageError> {
     let mut records = Vec::new();
     let replayed = replay(&options.dir, None, &mut |record| {
@@ -50,7 +51,7 @@ fn open(options: WalOptions) -> Result<(Wal, Vec<AppendRecord>), StorageError> {
     Ok((Wal::start(options, replayed, metrics())?, records))
 }
 
-/// What `dir` holds, without changing it.
+/// Reads the records in `dir` without changing it.
 fn read(dir: &Path) -> Result<Vec<AppendRecord>, StorageError> {
     let copy = tempfile::tempdir().expect("temporary directory");
     for entry in fs::read_dir(dir).expect("listed") {
@@ -60,7 +61,7 @@ fn read(dir: &Path) -> Result<Vec<AppendRecord>, StorageError> {
     read_from(copy.path(), None)
 }
 
-/// A record whose value says which one it is.
+/// A record that is identified by `number`.
 fn record(number: u32) -> Vec<u8> {
     let tenant = TenantId::new("demo").expect("valid");
     let labels = Labels::from_pairs([("n", number.to_string().as_str())]).expect("valid");
@@ -94,7 +95,7 @@ async fn append_and_wait(wal: &Wal, number: u32, ack: Ack) -> Result<(), Storage
     wal.wait(ack, room).await
 }
 
-/// A closed log of one log file with `groups` groups of one record.
+/// Writes and closes a WAL of one file with `groups` groups of one record.
 async fn written(dir: &Path, groups: u32) {
     let (wal, _) = open(options(dir)).expect("opened");
     for number in 0..groups {
@@ -126,7 +127,7 @@ async fn log_files_rotate_and_come_back_in_order() {
     wal.remove_below(rotated).expect("removed");
     drop(wal);
     assert_eq!(numbers(&read_from(dir.path(), Some(rotated)).expect("read")), [20]);
-    // Without the database that says where to start, the beginning is missing.
+    // Without the database's replay position, the first file counts as missing.
     assert!(matches!(read_from(dir.path(), None), Err(StorageError::Corrupt { .. })));
 }
 
@@ -210,7 +211,7 @@ async fn without_a_closing_mark_a_damaged_last_group_is_a_torn_tail() {
         fs::write(&path, &torn).expect("written");
         assert_eq!(numbers(&read(dir.path()).expect("a torn tail")), [0, 1], "byte {at}");
     }
-    // The group before it was durable when the last one was written.
+    // The previous group was durable when the last one was written.
     bytes[last_group - 1] ^= 1;
     fs::write(&path, &bytes).expect("written");
     assert!(matches!(read(dir.path()), Err(StorageError::Corrupt { .. })));
@@ -258,7 +259,7 @@ async fn after_an_fsync_error_the_log_goes_on_in_a_new_log_file() {
     wal.close().expect("closed");
     assert_eq!(numbers(&read(dir.path()).expect("read")), [0, 1, 2], "each once");
 
-    // What the kernel made of the failed write does not count.
+    // The remains of the failed write are ignored.
     let first = log_file_path(dir.path(), 1);
     let whole = fs::read(&first).expect("read");
     let durable = usize::try_from(durable).expect("small");
@@ -287,7 +288,7 @@ async fn nothing_is_acknowledged_after_a_second_error() {
     let wal =
         Wal::start(options(dir.path()), replayed.expect("empty"), Arc::clone(&metrics)).expect("started");
     append(&wal, 0).await.expect("appended");
-    // Of the log file, and of the one that takes its place.
+    // Fail the syncs of the WAL file and of its replacement.
     wal.fail_next_syncs(2);
     assert!(matches!(append(&wal, 1).await, Err(StorageError::Failed { .. })));
     assert_eq!(metrics.wal_failed.get(), 1);
@@ -302,7 +303,7 @@ async fn nothing_is_acknowledged_after_a_second_error() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn many_appenders_share_groups_within_the_queue_bound() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    // Room for two appenders only: the others wait their turn.
+    // The queue has capacity for only two appenders, so the others wait.
     let (wal, _) = open(WalOptions { queue_bytes_max: 200, ..options(dir.path()) }).expect("opened");
     let wal = Arc::new(wal);
     let tasks: Vec<_> = (0..200)
@@ -331,7 +332,7 @@ async fn without_a_sync_a_record_is_written_but_not_called_durable() {
     assert_eq!(wal.bytes(), HEADER_BYTES as u64, "nothing is synced");
     assert!(file_len() > HEADER_BYTES as u64);
     assert_eq!(numbers(&read(dir.path()).expect("what a killed process leaves")), [0, 1, 2]);
-    // A power cut may take any part of it, and that is no damage.
+    // A power cut may lose any part of the record, which is not corruption.
     let path = log_file_path(dir.path(), 1);
     let copy = tempfile::tempdir().expect("temporary directory");
     let whole = fs::read(&path).expect("read");
@@ -340,7 +341,7 @@ async fn without_a_sync_a_record_is_written_but_not_called_durable() {
         let kept = numbers(&read(copy.path()).expect("a torn tail"));
         assert!((0..3).collect::<Vec<_>>().starts_with(&kept), "{kept:?}");
     }
-    // Who waits for the sync gets all of it.
+    // Waiting for the sync makes all records durable.
     append(&wal, 3).await.expect("appended");
     assert_eq!(wal.bytes(), file_len());
     append_and_wait(&wal, 4, Ack::Written).await.expect("written");

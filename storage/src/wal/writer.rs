@@ -1,14 +1,14 @@
-//! Group commit: many appenders, one thread that writes and syncs.
+//! The WAL writer with group commit: many appenders, and one thread that writes and syncs.
 //!
-//! Invariants: records reach the file in the order of [`Wal::enqueue`]; waiters for [`Ack::Durable`] are
-//! completed only after fdatasync of everything enqueued before; after an error the group goes to a new log file,
-//! and if that fails too, nothing is written, synced or completed any more. A semaphore bounds the waiting bytes;
-//! appenders take from it before they lock anything.
+//! Invariants: records reach the file in the order of [`Wal::enqueue`]. Waiters for [`AckLevel::Durable`] are
+//! completed only after the fdatasync of everything enqueued before. After an error the group goes to a new
+//! WAL file, and if that fails too, nothing is written, synced or completed any more. A semaphore bounds the
+//! queued bytes; appenders acquire permits before they lock anything.
 //!
-//! Waiters for [`Ack::Written`] are completed once their records were written, so a process that dies loses
-//! nothing of them. fdatasync follows when another append needs it, when a group is full, and at the latest after
-//! [`WalOptions::sync_interval`]. Until then the group stays open: its records stay in memory, to be written to a
-//! new log file if the sync fails.
+//! Waiters for [`AckLevel::Written`] are completed once their records were written, so a process crash loses
+//! none of them. fdatasync follows when another append needs it, when a group is full, and at the latest
+//! after [`WalOptions::sync_interval`]. Until then the group stays open: its records stay in memory, to be
+//! written to a new WAL file if the sync fails.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
@@ -32,18 +32,18 @@ use crate::engine::steps::StepHook;
 use crate::error::StorageError;
 use crate::exchange::snapshot::LogPosition;
 
-/// How often the durable position is noted.
+/// How often the durable position is saved.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
-/// So many records are written although nobody waits for them yet.
+/// This many queued records are written even if no append waits for them yet.
 const RECORDS_WAITING_MAX: usize = 4096;
 /// How long the log is idle before it gets a closing mark.
 const IDLE_MARK_AFTER: Duration = Duration::from_secs(1);
 
-/// Bounds of the log, see `EngineOptions`.
+/// Limits of the WAL; see `EngineOptions`.
 #[derive(Clone, Debug)]
 pub(crate) struct WalOptions {
     pub(crate) dir: PathBuf,
-    /// The file that remembers the durable position.
+    /// The file that stores the durable position.
     pub(crate) position: PathBuf,
     pub(crate) log_file_bytes: u64,
     pub(crate) group_bytes_max: usize,
@@ -53,7 +53,7 @@ pub(crate) struct WalOptions {
     pub(crate) steps: StepHook,
 }
 
-/// What somebody waits for.
+/// The state that an append waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ack {
     /// Everything enqueued before is synced.
@@ -62,7 +62,7 @@ pub(crate) enum Ack {
     Written,
 }
 
-/// The handle of the log. All calls are cheap, except [`Wal::rotate`] and [`Wal::close`].
+/// Handle to the WAL. All calls are cheap, except [`Wal::rotate`] and [`Wal::close`].
 #[derive(Debug)]
 pub(crate) struct Wal {
     shared: Arc<Shared>,
@@ -80,7 +80,7 @@ struct Shared {
     /// Bytes of each log file, by number.
     sizes: Mutex<BTreeMap<u64, u64>>,
     metrics: Arc<Metrics>,
-    /// How many of the next syncs fail.
+    /// The number of upcoming syncs that fail.
     #[cfg(test)]
     failing_syncs: std::sync::atomic::AtomicUsize,
 }
@@ -88,7 +88,7 @@ struct Shared {
 #[derive(Debug)]
 struct Queue {
     items: VecDeque<Item>,
-    /// How many of them are no records.
+    /// The number of items that are waiters or rotations, not records.
     asked: usize,
     state: State,
 }
@@ -103,14 +103,14 @@ enum State {
 #[derive(Debug)]
 enum Item {
     Record(Vec<u8>),
-    /// Completes when everything before it is durable, or written. Gives its room back then.
+    /// Completes when everything before it is durable or written, and then releases its permit.
     Waiter(Ack, oneshot::Sender<()>, OwnedSemaphorePermit),
-    /// Starts a new log file and answers with its number.
+    /// Starts a new WAL file and replies with its number.
     Rotate(mpsc::SyncSender<u64>),
 }
 
 impl Wal {
-    /// Starts the thread, with a new log file behind those that were replayed.
+    /// Starts the writer thread, with a new WAL file after the replayed ones.
     pub(crate) fn start(
         options: WalOptions,
         replayed: Replayed,
@@ -136,22 +136,22 @@ impl Wal {
         Ok(Self { shared, recovered: replayed.end(), thread: Mutex::new(Some(thread)) })
     }
 
-    /// Waits until `bytes` more may wait in the queue. To be taken before any lock.
+    /// Acquires a permit for `bytes` bytes of queue capacity. Call this before taking any lock.
     pub(crate) async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, StorageError> {
-        // A call larger than the whole queue takes all of it.
+        // A request larger than the whole queue takes all of it.
         let wanted = bytes.clamp(1, self.shared.options.queue_bytes_max.max(1));
         let wanted = u32::try_from(wanted).unwrap_or(1 << 31);
         let permit = Arc::clone(&self.shared.room).acquire_many_owned(wanted).await;
         permit.map_err(|_| self.refusal())
     }
 
-    /// Puts a framed record behind all others. The caller's lock on the shard makes the order of the log
-    /// the order of the head.
+    /// Appends a framed record to the queue. The caller's lock on the shard makes the order of the WAL equal
+    /// to that of the head.
     pub(crate) fn enqueue(&self, record: Vec<u8>) -> Result<(), StorageError> {
         self.push(Item::Record(record))
     }
 
-    /// Resolves when everything enqueued so far is durable, or written; an error if it never will be.
+    /// Resolves when everything enqueued so far is durable or written. Returns an error if it never will be.
     pub(crate) async fn wait(&self, ack: Ack, room: OwnedSemaphorePermit) -> Result<(), StorageError> {
         let (sender, receiver) = oneshot::channel();
         self.push(Item::Waiter(ack, sender, room))?;
@@ -184,27 +184,27 @@ impl Wal {
         self.shared.sizes.lock().values().sum()
     }
 
-    /// The end of what is durable.
+    /// The end of the durable part of the WAL.
     pub(crate) fn durable_position(&self) -> LogPosition {
         end_of(&self.shared.sizes.lock())
     }
 
-    /// The end of what was found when the log was started.
+    /// The end of the WAL as found at startup.
     pub(crate) fn recovered_position(&self) -> LogPosition {
         self.recovered
     }
 
-    /// Why nothing is accepted, if so.
+    /// Returns the reason if the WAL does not accept records.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
         self.shared.queue.lock().state.refusal().map_or(Ok(()), Err)
     }
 
-    /// Stops accepting for ever, because of `error`. The first error is kept.
+    /// Permanently stops accepting records because of `error`. The first error is kept.
     pub(crate) fn fail(&self, error: io::Error) {
         self.shared.fail(error);
     }
 
-    /// Stops accepting, writes and syncs what waits, and ends the thread. Idempotent.
+    /// Stops accepting records, writes and syncs the queued ones, and stops the thread. Idempotent.
     pub(crate) fn close(&self) -> Result<(), StorageError> {
         {
             let mut queue = self.shared.queue.lock();
@@ -245,7 +245,7 @@ impl Wal {
 
     fn refusal(&self) -> StorageError {
         let refusal = self.shared.queue.lock().state.refusal();
-        // The log is still open, but the promise was dropped: the thread has panicked.
+        // The WAL is still open but the reply channel was dropped, so the thread has panicked.
         let dying = || StorageError::Failed {
             source: Arc::new(io::Error::other("the thread that writes the log has stopped")),
         };
@@ -255,14 +255,14 @@ impl Wal {
 
 impl Drop for Wal {
     fn drop(&mut self) {
-        // An error was logged when it occurred.
+        // Any error was logged when it occurred.
         let _ = self.close();
     }
 }
 
 impl Queue {
-    /// Whether there is something to write. An append has a record for each of its shards and waits once, behind the last: to
-    /// wake the thread for each record would cost more than to write them.
+    /// Whether there is something to write. An append has one record per shard and waits once, after the last
+    /// one. Waking the thread for each record would cost more than writing them.
     fn is_due(&self) -> bool {
         let is_ending = !matches!(self.state, State::Open) && !self.items.is_empty();
         self.asked > 0 || is_ending || self.items.len() >= RECORDS_WAITING_MAX
@@ -286,7 +286,7 @@ impl Shared {
             tracing::error!(%error, "the storage stops accepting writes until this node restarts");
             queue.state = State::Failed(Arc::new(error));
         }
-        // Dropping the waiters tells them.
+        // Dropping the waiters notifies them.
         queue.items.clear();
         queue.asked = 0;
         drop(queue);
@@ -301,8 +301,7 @@ impl Shared {
         self.failing_syncs.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok()
     }
 
-    /// Collects the next group to write; waits for it, but not beyond `sync_due`, when earlier writes must be
-    /// synced.
+    /// Waits for the next group to write, but not beyond `sync_due`, when earlier writes must be synced.
     fn next_group(&self, idle: Idle, sync_due: Option<Instant>) -> Group {
         let mut queue = self.queue.lock();
         let mut group = Group::default();
@@ -368,21 +367,21 @@ enum Idle {
 struct Group {
     records: Vec<Vec<u8>>,
     bytes: usize,
-    /// For fdatasync.
+    /// Waiters for the fdatasync.
     waiters: Vec<Waiter>,
-    /// For the write only.
+    /// Waiters for the write only.
     for_write: Vec<Waiter>,
     then: Then,
 }
 
 type Waiter = (oneshot::Sender<()>, OwnedSemaphorePermit);
 
-/// What to do once the group is durable.
+/// The action to take once the group is durable.
 #[derive(Debug, Default)]
 enum Then {
     #[default]
     GoOn,
-    /// It is time to sync what was only written.
+    /// Sync the records that were only written.
     Sync,
     Mark,
     Rotate(mpsc::SyncSender<u64>),
@@ -398,15 +397,15 @@ fn complete(waiters: Vec<Waiter>) {
     }
 }
 
-/// The thread's own state.
+/// The state of the writer thread.
 struct Writer {
     shared: Arc<Shared>,
     number: u64,
     salt: u64,
     file: File,
-    /// Every byte before it is durable.
+    /// The durable length of the current file.
     offset: u64,
-    /// Records that were written behind it and are not synced.
+    /// Records that were written after `offset` and are not synced.
     unsynced: Unsynced,
     idle: Idle,
     position: PositionFile,
@@ -450,7 +449,7 @@ impl Writer {
         })
     }
 
-    /// However the thread ends, no append waits for ever, and the log reports it.
+    /// Runs the writer, and fails the WAL if it panics, so that no append waits forever.
     fn run_guarded(mut self) {
         let shared = Arc::clone(&self.shared);
         if std::panic::catch_unwind(AssertUnwindSafe(|| self.run())).is_err() {
@@ -462,7 +461,7 @@ impl Writer {
         loop {
             let due = self.unsynced.since.map(|since| since + self.shared.options.sync_interval);
             let group = self.shared.next_group(self.idle, due);
-            // The failure must be known before the group's waiters are dropped and ask for it.
+            // Record the failure before the group's waiters are dropped, because they then look it up.
             if let Err(error) = self.write_group(&group.records) {
                 return self.shared.fail(error);
             }
@@ -515,7 +514,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes what was written durable.
+    /// Makes the written records durable.
     fn sync_group(&mut self) -> io::Result<()> {
         if self.unsynced.records.is_empty() {
             return Ok(());
@@ -560,7 +559,7 @@ impl Writer {
         self.buffer.extend_from_slice(&self.unsynced.records[from..]);
         self.file.write_all(&self.buffer)?;
         self.shared.metrics.wal_written_bytes.inc_by(self.buffer.len() as u64);
-        // One huge group must not hold its memory for ever.
+        // One huge group must not hold its memory forever.
         self.buffer.shrink_to(2 * self.shared.options.group_bytes_max);
         self.shared.options.steps.reach("wal: group written")
     }
@@ -591,7 +590,7 @@ impl Writer {
         self.warn_of(self.position.sync());
     }
 
-    /// The position is only a safeguard: without it, the log is as good as before.
+    /// Only logs an error, because the position file is just a safeguard.
     fn warn_of(&self, noted: io::Result<()>) {
         if let Err(error) = noted {
             let file = self.shared.options.position.display();
@@ -607,7 +606,8 @@ impl Writer {
         self.file.sync_data()
     }
 
-    /// Everything before the current offset is durable here: [`Writer::sync`] moves it.
+    /// Starts the next WAL file. Everything before the current offset is durable here, because only
+    /// [`Writer::sync`] advances it.
     fn next_log_file(&mut self) -> io::Result<()> {
         let number = self.number + 1;
         let salt = RandomState::new().hash_one(number);

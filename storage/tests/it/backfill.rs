@@ -1,4 +1,4 @@
-//! Old samples in bulk: memory stays within its bound, live samples stay where they are, nothing is lost.
+//! Tests of backfills: memory stays within its limit, live samples are unaffected, and nothing is lost.
 
 use std::path::Path;
 use std::time::Duration;
@@ -30,14 +30,14 @@ fn series() -> Vec<Labels> {
     (0..10).map(|n| labels(&[("__name__", "m"), ("n", &n.to_string())])).collect()
 }
 
-/// One sample of each series at each of the times.
+/// Appends one sample of each series at each of the timestamps.
 fn send(engine: &Engine, times: impl Iterator<Item = i64>) {
     let samples: Vec<(i64, f64)> = times.map(|t| (t, t as f64 * 0.25)).collect();
     let series = series();
     let all: Vec<(&Labels, &[(i64, f64)])> = series.iter().map(|labels| (labels, &*samples)).collect();
     let batch = batch(&tenant("demo"), SHARD, Sending::WithLabels, &all);
     while let Err(error) = append(engine, vec![batch.clone()]) {
-        // A sender waits and sends again.
+        // Wait and retry, as a client would.
         assert!(matches!(error, StorageError::Overloaded { .. }), "{error}");
         engine.flush().expect("flushed");
     }
@@ -58,12 +58,12 @@ fn months_of_old_samples_are_appended_within_the_bound_of_memory() {
     let engine = open(dir.path());
     let mut most = 0;
     for day in 0..DAYS {
-        // Live samples of the same series come meanwhile.
+        // Live samples of the same series arrive meanwhile.
         send(&engine, std::iter::once(NOW + day * 15_000));
         send(&engine, old(day));
         most = most.max(engine.stats().head_bytes);
     }
-    // Overload is refused at twice the bound; one more request may be on its way then.
+    // Appends are rejected as overload at twice the limit; one more request may be in flight then.
     assert!(most < 3 * HEAD_BYTES_MAX as u64, "{most} bytes in memory");
     assert_eq!(count(&engine, 0, NOW - 1), 10 * (DAYS * DAY_MS / EVERY_MS) as usize);
     assert_eq!(count(&engine, NOW, i64::MAX), 10 * DAYS as usize);

@@ -1,11 +1,11 @@
-//! The copy of a data directory that a kill leaves. Shared with the unit tests.
+//! Test helper that copies a data directory as a kill would leave it. Shared with the unit tests.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The data directory as a kill at this moment leaves it. RocksDB removes old files in the background, so a
-/// copy counts only if no file came, went or grew meanwhile.
+/// Copies the data directory as a kill at this point would leave it. RocksDB removes old files in the
+/// background, so a copy only counts if no file was created, removed or extended meanwhile.
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
     for _ in 0..100 {
         let before = listing(from);

@@ -1,4 +1,5 @@
-//! Deletions that the replicas of a shard agreed on: each is done once, remembered, and undone by nobody.
+//! Tests of deletions that the replicas of a shard agreed on: each is applied once, recorded, and never
+//! undone.
 
 use saturn_model::{Selection, ShardId};
 use saturn_storage::{AgreedDeletions, Engine, ExportChunk, ExportScope, StorageError};
@@ -42,7 +43,7 @@ fn an_agreed_deletion_concerns_its_shard_and_is_remembered_with_its_number() {
     assert_eq!(engine.delete_agreed(agreed(SHARD, 4, parts)).expect("deleted"), 2);
     assert_eq!((samples(&engine, SHARD), samples(&engine, OTHER)), (80, 100));
     assert_eq!((engine.deleted_through(SHARD), engine.deleted_through(OTHER)), (4, 0));
-    // Nothing matches: the number counts all the same.
+    // The number is recorded even if nothing matches.
     let nothing = vec![within(&tenant("nobody"), 0, 1)];
     assert_eq!(engine.delete_agreed(agreed(SHARD, 6, nothing)).expect("deleted"), 0);
     copy_dir(&live, &crashed);
@@ -74,7 +75,7 @@ fn what_another_replica_has_not_deleted_does_not_come_back_from_it() {
     let mut importer = to.importer(SHARD, from.deleted_through(SHARD)).expect("an importer");
     importer.ingest(&chunks(&from)).expect("both have done the same");
     assert_eq!(samples(&to, SHARD), 150);
-    // The number outlives the samples: what is left of the shard elsewhere must not come back either.
+    // The number outlives the samples, because copies of the shard elsewhere must not bring them back either.
     to.drop_shards(&[SHARD]).expect("dropped");
     assert_eq!((to.deleted_through(SHARD), samples(&to, SHARD)), (4, 0));
 }

@@ -1,4 +1,4 @@
-//! One test per promise of a door.
+//! Tests of the engine's public API, one per guarantee.
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -179,7 +179,7 @@ fn too_much_in_memory_is_overload_until_flushed() {
     let (demo, a) = (tenant("demo"), labels(&[("n", "a")]));
     let ten: Vec<(i64, f64)> = (0..10).map(|t| (t, 1.0)).collect();
     append(&engine, vec![batch(&demo, SHARD, Sending::WithLabels, &[(&a, &ten)])]).expect("appended");
-    // The flush thread was asked; wait for it as a client would.
+    // A flush was requested; wait for it as a client would.
     let next = batch(&demo, SHARD, Sending::WithLabels, &[(&a, &[(20, 1.0)])]);
     for _ in 0..2000 {
         match append(&engine, vec![Arc::clone(&next)]) {
@@ -248,7 +248,7 @@ fn damaged_table_files_are_refused_and_never_give_wrong_values() {
         bytes[100] ^= 1;
         fs::write(table, bytes).expect("written");
     }
-    // Either opening or reading may find it.
+    // Either opening or reading may detect the corruption.
     let error = match try_open(&copy) {
         Err(error) => error,
         Ok(engine) => engine.select(SHARD, &everything(&demo), 10).expect_err("damaged"),
@@ -326,7 +326,8 @@ fn a_log_that_lost_its_end_is_noticed() {
     drop(engine);
     let segment = dir.path().join("wal/00000001.wal");
     let len = fs::metadata(&segment).expect("it is there").len();
-    // Cut at the end of the header: without the position, this is a log that nothing was ever written to.
+    // Truncate at the end of the header. Without the position file, this looks like a WAL that was never
+    // written to.
     fs::OpenOptions::new().write(true).open(&segment).and_then(|f| f.set_len(40)).expect("cut");
     let error = try_open(dir.path()).expect_err("acknowledged samples are lost");
     let text = error.to_string();

@@ -1,4 +1,4 @@
-//! A shard that is dropped is gone for good, and may come back as a new one.
+//! Tests of dropping shards: a dropped shard is removed permanently, and may be created again.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ fn series(number: i64) -> Labels {
     labels(&[("__name__", "m"), ("n", &number.to_string())])
 }
 
-/// Noise, which takes its space on disk.
+/// An incompressible value, which takes up space on disk.
 fn value(time: i64, number: i64) -> f64 {
     let seed = (time * 31 + number + 1).cast_unsigned().wrapping_mul(0x9e37_79b9_7f4a_7c15);
     f64::from_bits(seed.wrapping_pow(5) >> 2)
@@ -41,7 +41,7 @@ fn fill(engine: &Engine, tenant: &TenantId, shard: ShardId, window: i64) {
     append(engine, vec![Arc::new(filled)]).expect("appended");
 }
 
-/// Series, samples, exemplars, metadata, windows and label names of a shard.
+/// Counts the series, samples, exemplars, metadata, windows and label names of a shard.
 fn figures(engine: &Engine, shard: ShardId, tenant: &TenantId) -> [usize; 6] {
     let all = everything(tenant);
     let found = engine.select(shard, &all, 1000).expect("selected");
@@ -75,7 +75,7 @@ fn nothing_of_it_is_left_and_the_log_does_not_bring_it_back() {
     let mut some: Selection = within(&demo, 0, 50_000);
     some.matchers.push(crate::support::matcher("n", saturn_model::MatchOp::Regex, "1."));
     engine.delete_series(&some).expect("deleted");
-    // In memory and in the log only.
+    // These samples are only in memory and in the WAL.
     for shard in [GONE, STAYS] {
         fill(&engine, &demo, shard, 31);
     }
@@ -86,7 +86,7 @@ fn nothing_of_it_is_left_and_the_log_does_not_bring_it_back() {
     engine.drop_shards(&[GONE]).expect("dropped");
     engine.drop_shards(&[GONE]).expect("dropped again");
     engine.drop_shards(&[ShardId(99)]).expect("there was nothing");
-    // Whoever reads it goes on.
+    // A running read continues.
     assert_eq!(open_snapshot.windows().len(), 3);
     drop(open_snapshot);
     let check = |engine: &Engine| {
@@ -101,7 +101,7 @@ fn nothing_of_it_is_left_and_the_log_does_not_bring_it_back() {
     copy_dir(&live, &crashed);
     check(&open(&crashed));
 
-    // It comes back by writes: first it knows nobody, then it is as new.
+    // Writes create the shard again, without any of its old series.
     let known = batch(&demo, GONE, Sending::FingerprintsOnly, &[(&series(1), &[(5, 1.0)])]);
     let unknown = append(&engine, vec![known]).expect("appended").remove(0).unknown;
     assert_eq!(unknown, [0]);
@@ -111,12 +111,12 @@ fn nothing_of_it_is_left_and_the_log_does_not_bring_it_back() {
     std::fs::remove_dir_all(&crashed).expect("removed");
     copy_dir(&live, &crashed);
     again(&open(&crashed));
-    // And by another replica.
+    // An import from another replica also creates it again.
     engine.drop_shards(&[GONE]).expect("dropped");
     let mut importer = engine.importer(GONE, 0).expect("an importer");
     importer.ingest(&given).expect("taken");
     engine.drop_shards(&[GONE]).expect("dropped");
-    // With what an importer remembers from before, too.
+    // This also works with an importer that was created before the drop.
     importer.ingest(&given).expect("taken");
     engine.flush().expect("flushed");
     drop(importer);
@@ -148,7 +148,7 @@ fn its_space_comes_back_with_the_next_merges() {
     assert_eq!(left.flushed_segments, 1);
     assert!(left.disk_bytes < stats.disk_bytes * 6 / 10, "{} of {}", left.disk_bytes, stats.disk_bytes);
     assert_eq!(figures(&engine, STAYS, &demo), stays);
-    // The last shard of a table takes it along.
+    // Dropping the last shard of a table removes the table.
     engine.drop_shards(&[STAYS]).expect("dropped");
     assert_eq!(engine.stats().flushed_segments, 0);
     assert!(engine.stats().disk_bytes < stats.disk_bytes / 10, "{}", engine.stats().disk_bytes);

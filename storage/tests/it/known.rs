@@ -1,4 +1,4 @@
-//! What replicas know without reading: whether they have the same samples of the last minutes.
+//! Tests of shard hashes, by which replicas compare their recent samples without reading them.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ fn open(dir: &Path) -> Engine {
     Engine::open(options, &mut Registry::default()).expect("opened")
 }
 
-/// A sample of some series, so many seconds ago.
+/// Appends one sample to each of these series, `seconds_ago` seconds in the past.
 fn send(engine: &Engine, series: std::ops::Range<u32>, seconds_ago: i64) {
     let series: Vec<Labels> = series.map(|n| labels(&[("__name__", "m"), ("n", &n.to_string())])).collect();
     let samples = [(NOW - seconds_ago * 1000, 1.5)];
@@ -26,7 +26,7 @@ fn send(engine: &Engine, series: std::ops::Range<u32>, seconds_ago: i64) {
     append(engine, vec![batch(&tenant("demo"), SHARD, Sending::WithLabels, &all)]).expect("appended");
 }
 
-/// From how many seconds ago on two replicas may differ.
+/// The age in seconds from which on two replicas may differ.
 fn differ(one: &Engine, other: &Engine) -> Option<i64> {
     let same = one.same_before(SHARD, RANGE, &other.known(SHARD, RANGE.0, RANGE.1));
     assert_eq!(other.same_before(SHARD, RANGE, &one.known(SHARD, RANGE.0, RANGE.1)), same);

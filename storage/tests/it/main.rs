@@ -1,4 +1,4 @@
-//! Integration tests of the storage engine through its public doors only.
+//! Integration tests of the storage engine, which use only its public API.
 
 mod backfill;
 mod copy;

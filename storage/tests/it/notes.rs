@@ -1,4 +1,4 @@
-//! Exemplars and metadata are as durable as samples, and bounded.
+//! Tests of exemplars and metadata: they are as durable as samples, and bounded.
 
 use std::sync::Arc;
 
@@ -94,7 +94,7 @@ fn what_is_known_already_is_not_logged_again() {
     for _ in 0..100 {
         append(&engine, vec![notes(&demo, &a, &[5], &[said("m", "h")])]).expect("appended");
     }
-    // The log gets a mark from time to time, whoever writes.
+    // The WAL gets a mark from time to time, regardless of appends.
     assert!(engine.stats().wal_bytes < logged + 1000, "{} to {}", logged, engine.stats().wal_bytes);
 }
 
@@ -139,7 +139,7 @@ fn deleted_exemplars_stay_deleted() {
     assert_eq!(times(&open(&crashed), &everything(&demo)), left);
 }
 
-/// All notes of the shard, as bytes on the way.
+/// Transfers all exemplars and metadata of the shard through their byte encoding.
 fn transfer(from: &Engine, to: &Engine, chunk_bytes: usize) -> usize {
     let chunks = from.export_notes(SHARD, chunk_bytes);
     let bytes = chunks.iter().map(ExportedNotes::to_bytes);

@@ -1,4 +1,4 @@
-//! What the tests share: engines, batches, selections.
+//! Shared test helpers: engines, batches and selections.
 
 use std::path::Path;
 use std::sync::Arc;

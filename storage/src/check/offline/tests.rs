@@ -1,4 +1,4 @@
-//! A directory is read without a change of any byte, and counts what was put there.
+//! Tests of offline inspection: it counts the stored data correctly and changes no byte.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ fn append(engine: &Engine, series: std::ops::Range<u32>) {
     runtime.block_on(engine.append(vec![Arc::new(batch)])).expect("appended");
 }
 
-/// Twenty series flushed, the last five and five new ones in the log only.
+/// Builds a directory with twenty flushed series. The WAL has more samples for the last five, and five new
+/// series.
 fn build(dir: &Path) {
     let options = EngineOptions { reserve_bytes: 0, ..EngineOptions::new(dir.join("storage")) };
     let engine = Engine::open(options, &mut Registry::default()).expect("opened");
@@ -44,7 +45,7 @@ fn build(dir: &Path) {
     engine.close().expect("closed");
 }
 
-/// Every file with its bytes and time of change.
+/// Returns every file with its content and modification time.
 fn files(dir: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime)> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir).expect("listed").map(|entry| entry.expect("an entry")) {
@@ -114,7 +115,7 @@ fn damage_of_any_kind_is_a_line_of_the_report() {
         let report = Offline::verify(dir.path()).expect("verified");
         report.damage.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
     };
-    // In the only record of the log, which the closing mark covers.
+    // Corrupt the only record of the WAL, which the closing mark covers.
     let log = storage.join("wal/00000002.wal");
     flip(&log, 100);
     let found = line();
@@ -157,7 +158,7 @@ fn a_directory_of_an_earlier_version_is_read_or_says_what_it_lacks() {
     assert!(Offline::verify(dir.path()).expect("verified").is_clean());
     drop(offline);
 
-    // The first directories of version 3 were made before there were exemplars.
+    // The first directories of version 3 predate exemplars.
     Rocks::drop_notes(&dir.path().join("storage/rocks"));
     for error in [
         Offline::open(dir.path()).expect_err("something is missing"),

@@ -1,5 +1,5 @@
-//! Scrubs: a clean report of clean data, damage with names, merges that keep away from it, an end when the engine
-//! is closed.
+//! Tests of the scrub: clean data, reports of corruption, compactions that skip corrupt segments, and
+//! shutdown.
 
 use std::fs;
 use std::num::NonZeroU64;
@@ -29,7 +29,8 @@ fn open(options: EngineOptions) -> Engine {
     Engine::open(options, &mut Registry::default()).expect("opened")
 }
 
-/// Samples that do not compress, for series `from` to `to` in shards 1 and 2, in windows 0 and 1; flushed.
+/// Appends and flushes incompressible samples for series `from` to `to` in shards 1 and 2, in windows 0 and
+/// 1.
 fn fill(engine: &Engine, from: u32, to: u32) {
     let mut batches: Vec<ShardBatch> = [1, 2].map(|s| ShardBatch::new(tenant(), ShardId(s))).into();
     for series in from..to {
@@ -54,7 +55,7 @@ fn everything(matchers: Vec<saturn_model::Matcher>) -> Selection {
     Selection { tenant: tenant(), matchers, start, end, windows: None }
 }
 
-/// Flips a bit of shard 1 in the first table with samples. Returns its name.
+/// Flips a bit of shard 1 in the first table file with samples. Returns the file's name.
 fn damage_a_table(engine: &Engine) -> String {
     let mut files = engine.store().rocks.data_files().expect("listed");
     files.sort_by_key(|file| file.segment);
@@ -79,7 +80,7 @@ fn clean_data_is_reported_as_clean() {
     assert_eq!(engine.delete_series(&deleted).expect("deleted"), 10);
     let report = engine.scrub().expect("scrubbed");
     assert!(report.is_clean(), "{report:?}");
-    // What tombstones hide is read, too.
+    // Samples that tombstones hide are read too.
     assert_eq!((report.segments, report.samples), (8, 600 * 20));
     assert!(report.bytes > 600 * 20 * 8, "{report:?}");
     engine.maintain(TimestampMs(100 * WINDOW_MS)).expect("merged");
@@ -102,7 +103,7 @@ fn damage_is_named_and_merges_leave_it_alone() {
     assert_eq!(damage.file, format!("rocks/{name}"));
     assert_eq!(damage.range_ms, Some((0, 9 * WINDOW_MS / 10)));
     assert!(damage.series.as_ref().is_some_and(|series| series.contains("m{n=")), "{damage}");
-    // One block of 16 KiB; the others are read.
+    // Only one block of 16 KiB is unreadable.
     assert!((1..200).contains(&damage.series_count), "{damage}");
     assert_eq!(report.segments, 4);
     assert_eq!(report.samples, 20_000 - 10 * damage.series_count);
@@ -110,7 +111,7 @@ fn damage_is_named_and_merges_leave_it_alone() {
     let read = engine.select(damage.shard.expect("known"), &everything(Vec::new()), 1000);
     assert!(matches!(read, Err(StorageError::Corrupt { .. })), "{read:?}");
 
-    // The damaged shard's other windows and the other shard's day are merged, and what comes late is stored.
+    // The corrupt shard's other windows and the other shard's day are compacted, and late samples are stored.
     fill(&engine, 0, 10);
     engine.maintain(TimestampMs(100 * WINDOW_MS)).expect("merged");
     let count = |window: i64| {
@@ -187,7 +188,7 @@ fn flushes_merges_and_deletions_meanwhile_are_no_damage() {
     assert!(engine.store().quarantine.lock().is_empty());
 }
 
-/// Appends one sample for one series; a group of the log of its own.
+/// Appends one sample for one series, in its own WAL group.
 fn append_one(engine: &Engine, t: i64) {
     let mut batch = ShardBatch::new(tenant(), ShardId(1));
     let labels = Labels::from_pairs([("__name__", "m"), ("n", "one")]).expect("valid");
@@ -215,7 +216,7 @@ fn damage_of_the_log_is_found_while_memory_has_its_samples() {
     };
     assert_eq!(damage.file, "wal/00000001.wal");
     assert!(damage.what.contains("WAL record is damaged"), "{damage}");
-    // Nothing is lost: a flush replaces the log by segments.
+    // Nothing is lost, because a flush replaces the WAL with segments.
     engine.flush().expect("flushed");
     let report = engine.scrub().expect("scrubbed");
     assert!(report.is_clean(), "{report:?}");

@@ -1,4 +1,4 @@
-//! Blocks of up to 128 numbers, packed at one width, with patches for the few that are wider.
+//! Bit packing: blocks of up to 128 numbers at one width, with patches for the few numbers that are wider.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
@@ -7,8 +7,9 @@
 //! | packed | ceil(numbers × `w` / 8) | the low `w` bits of each number, least significant bit first |
 //! | each patch | 1 + varint | index in the block; the number without its low `w` bits |
 //!
-//! The width is the one with the fewest bytes, the smallest of equals: equal numbers give equal bytes. The
-//! numbers lie one after the other (not transposed), so a short block costs no more than its bits.
+//! The encoder chooses the width with the fewest bytes, and the smallest width among ties, so equal numbers
+//! give equal bytes. The numbers are stored consecutively (not transposed), so a short block costs no more
+//! than its bits.
 
 use saturn_model::varint::put_varint;
 
@@ -16,7 +17,7 @@ use crate::codec::bitio::{BitWriter, bit_length, bytes_of_bits, low_mask, word_a
 use crate::codec::simd;
 use crate::wire::Reader;
 
-/// Numbers of a full block.
+/// The number of values in a full block.
 pub(in crate::codec) const BLOCK: usize = 128;
 /// In the width byte: patches follow.
 const PATCHED: u8 = 0x80;
@@ -24,7 +25,7 @@ const PATCHED: u8 = 0x80;
 /// How often each bit length occurs.
 pub(in crate::codec) type Histogram = [u32; 65];
 
-/// The bit lengths of these numbers.
+/// Counts the bit lengths of these numbers.
 pub(in crate::codec) fn histogram(numbers: &[u64]) -> Histogram {
     // Four tables, because neighbours often have the same length, and a count must be stored before it is
     // loaded again. There are 128 rows so that no index needs a check.
@@ -42,8 +43,8 @@ pub(in crate::codec) fn histogram(numbers: &[u64]) -> Histogram {
     std::array::from_fn(|length| rows[length].iter().sum())
 }
 
-/// [`bit_length`] from the exponent of a conversion to `f64`: the instruction for leading zeros that all
-/// x86-64 processors have takes several times as long on some.
+/// Computes [`bit_length`] from the exponent of a conversion to `f64`. The leading-zeros instruction that all
+/// x86-64 processors have takes several times as long on some of them.
 fn quick_bit_length(number: u64) -> usize {
     // Without the bit below the highest, rounding cannot reach the next power of two. Numbers from 2^63 on
     // are negative here, and their sign makes a large exponent.
@@ -133,7 +134,7 @@ pub(in crate::codec) fn decode_block(reader: &mut Reader<'_>, numbers: &mut [u64
     Some(())
 }
 
-/// Spreads `width` bits each to `numbers`. `window` has at least the packed bytes.
+/// Unpacks `width` bits into each of `numbers`. `window` contains at least the packed bytes.
 fn unpack(window: &[u8], width: u32, numbers: &mut [u64]) {
     let step = width as usize;
     let done = match simd::unpack(window, step, numbers) {
@@ -150,15 +151,15 @@ fn unpack_from(done: usize, window: &[u8], width: u32, numbers: &mut [u64]) {
     let mut bit = done * step;
     for number in &mut numbers[done..] {
         let low = word_at(window, bit >> 3) >> (bit & 7);
-        // Shifted twice, because a shift by 64 is none.
+        // Two shifts are needed, because a shift by 64 is not defined.
         let high = if width > 57 { word_at(window, (bit >> 3) + 8) << 1 << (63 - (bit & 7)) } else { 0 };
         *number = (low | high) & mask;
         bit += step;
     }
 }
 
-/// [`unpack`] for a known width of at most 57, in groups of eight numbers, as long as whole words can be
-/// loaded. All shifts and offsets are constants then. Returns how many numbers it did.
+/// [`unpack`] for a constant width of at most 57, in groups of eight numbers, as long as whole words can be
+/// loaded. All shifts and offsets are then constants. Returns how many numbers were unpacked.
 fn unpack_groups<const WIDTH: usize>(window: &[u8], numbers: &mut [u64]) -> usize {
     let mask = (1 << WIDTH) - 1;
     let mut done = 0;

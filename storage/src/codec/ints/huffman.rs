@@ -1,11 +1,12 @@
-//! Huffman codes for bit lengths: each number is the code of its length and then its bits below the first.
+//! Huffman coder for bit lengths: each number is stored as the code of its bit length, followed by its bits
+//! below the highest.
 //!
 //! Table, once per stream of numbers:
 //!
 //! | field | bytes | content |
 //! |---|---|---|
 //! | first | 1 | the smallest bit length with a code |
-//! | lengths | 1 | how many bit lengths follow, less one |
+//! | lengths | 1 | how many bit lengths follow, minus one |
 //! | code lengths | half a byte each | 0 (no code) to 8, the first in the low half; a last half byte is 0 |
 //!
 //! Codes are canonical: ordered by (code length, bit length), counted up, sent most significant bit first.
@@ -18,8 +19,9 @@
 //! | codes | bits, filled up to a byte | the code of each number's bit length `l` |
 //! | rests | bits, filled up to a byte | the low `l - 1` bits of each number with `l` above 1 |
 //!
-//! Two streams, because the codes alone make a short dependency chain. A code of one bit length only takes
-//! one bit (such streams are never chosen: packing them is as small).
+//! Codes and rests are separate streams, because the codes alone form a short dependency chain. If only one
+//! bit length occurs, its code takes one bit (such streams are never chosen, because bit packing is as
+//! small).
 
 use saturn_model::varint::put_varint;
 
@@ -27,7 +29,7 @@ use super::bitpack::Histogram;
 use crate::codec::bitio::{BitReader, BitWriter, bit_length, bytes_of_bits, low_mask, word_at};
 use crate::wire::Reader;
 
-/// The longest code. Decoding looks at so many bits at once.
+/// Maximum code length. The decoder examines this many bits at once.
 const CODE_BITS_MAX: u32 = 8;
 const TABLE: usize = 1 << CODE_BITS_MAX;
 
@@ -35,12 +37,13 @@ const TABLE: usize = 1 << CODE_BITS_MAX;
 #[derive(Clone, Debug)]
 pub(in crate::codec) struct Code {
     lengths: [u8; 65],
-    /// Bits in the order in which they are sent: the first in the lowest place.
+    /// Code bits in stream order, with the first bit in the lowest position.
     codes: [u8; 65],
 }
 
 impl Code {
-    /// The code of these counts. Ties go to the smaller bit length, so that it is the same everywhere.
+    /// Builds the code for these counts. Ties go to the smaller bit length, so that every machine builds the
+    /// same code.
     pub(in crate::codec) fn of(counts: &Histogram) -> Self {
         let mut weights = *counts;
         loop {
@@ -55,7 +58,7 @@ impl Code {
         }
     }
 
-    /// Canonical codes, or `None` if the lengths belong to no code.
+    /// Assigns canonical codes. Returns `None` if no prefix code has these lengths.
     fn from_lengths(lengths: [u8; 65]) -> Option<Self> {
         let mut codes = [0; 65];
         let mut next = 0_u32;
@@ -146,7 +149,8 @@ impl Code {
         writer.finish();
     }
 
-    /// Per value of the next 8 bits: bit length and code length; code length 0 where no code fits.
+    /// Builds the lookup table that maps the next 8 bits to a bit length and a code length. Code length 0
+    /// means that no code matches.
     pub(in crate::codec) fn decoder(&self) -> Decoder {
         let mut entries = [(0, 0); TABLE];
         for class in (0..65_u8).filter(|class| self.lengths[usize::from(*class)] > 0) {
@@ -160,7 +164,7 @@ impl Code {
     }
 }
 
-/// No code takes fewer bits, by Shannon's bound with logarithms rounded down.
+/// A lower bound for the cost of any code in bits: Shannon's bound with logarithms rounded down.
 pub(in crate::codec) fn cost_min(counts: &Histogram) -> u64 {
     let total: u32 = counts.iter().sum();
     let mut cost = 0;
@@ -182,7 +186,7 @@ const WIDTHS: [u32; 128] = {
     widths
 };
 
-/// What decodes sections.
+/// Lookup table for decoding sections.
 #[derive(Clone, Debug)]
 pub(in crate::codec) struct Decoder {
     entries: [(u8, u8); TABLE],
@@ -194,7 +198,7 @@ impl Decoder {
         let code_bytes = reader.count()?;
         let mut codes = BitReader::new(reader.take(code_bytes)?);
         for group in numbers.chunks_mut(7) {
-            // 7 codes of 8 bits fit the 57 bits of one look.
+            // Seven codes of 8 bits fit into the 57 bits of one peek.
             let mut bits = codes.peek();
             let mut used = 0;
             for number in group {
@@ -211,16 +215,16 @@ impl Decoder {
         if codes.bytes_used() != code_bytes {
             return None;
         }
-        // Beyond the end, the window reads as zeros; the `take` below finds that out.
+        // Beyond the end, the window reads as zeros; the `take` below detects that.
         let window = reader.rest();
         let mut bit = 0;
         for number in numbers {
-            // Without branches on the length, because lengths are hard to predict.
+            // Avoid branches on the length, because lengths are hard to predict.
             let width = WIDTHS[usize::from(number.to_le_bytes()[0] & 0x7f)];
             let top = u64::from(*number > 0) << width;
             let mut rest = word_at(window, bit >> 3) >> (bit & 7);
             if width > 57 {
-                // Shifted twice, because a shift by 64 is none.
+                // Two shifts are needed, because a shift by 64 is not defined.
                 rest |= word_at(window, (bit >> 3) + 8) << 1 << (63 - (bit & 7));
             }
             *number = top | (rest & ((1 << width) - 1));

@@ -1,4 +1,4 @@
-//! How residuals become numbers.
+//! Reconstructs the numbers of an integer column from its residuals.
 
 use saturn_model::varint::unzigzag;
 
@@ -13,13 +13,13 @@ pub(in crate::codec) enum Order {
 impl Order {
     pub(in crate::codec) const ALL: [Self; 3] = [Self::Values, Self::Deltas, Self::DeltasOfDeltas];
 
-    /// Numbers without a residual.
+    /// The count of leading numbers that have no residual.
     pub(in crate::codec) fn head(self) -> usize {
         if self == Self::DeltasOfDeltas { 2 } else { 1 }
     }
 }
 
-/// How residuals become numbers, and where that stands.
+/// The parameters and the running state for turning residuals into numbers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(in crate::codec) struct Line {
     pub(in crate::codec) order: Order,
@@ -32,10 +32,10 @@ pub(in crate::codec) struct Line {
 }
 
 impl Line {
-    /// Gives the number of each residual to `each`.
+    /// Reconstructs the number of each residual and passes it to `each`.
     #[inline]
     pub(in crate::codec) fn follow(&mut self, residuals: &[u64], mut each: impl FnMut(usize, i64)) {
-        // Sums are kept in variables of the loop: in fields they would live in memory.
+        // Keep the sums in local variables, because fields would live in memory.
         let Self { order, first, gcd, centre, mut y, mut slope } = *self;
         let gcd = gcd.cast_signed();
         let residuals = residuals.iter().map(|residual| unzigzag(*residual).wrapping_add(centre)).enumerate();

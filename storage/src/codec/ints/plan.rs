@@ -1,7 +1,8 @@
-//! Chooses how a column of whole numbers is encoded: gcd, order of differences, centre and coder.
+//! Chooses the encoding of an integer column: gcd, order of differences, centre and coder.
 //!
-//! Costs are bits in whole numbers, from counts of bit lengths, and choices are made in a fixed order: equal
-//! numbers give the same plan on every machine. Nothing is encoded on trial. The format is in `ints.rs`.
+//! Costs are integer numbers of bits, computed from counts of bit lengths, and choices are made in a fixed
+//! order, so equal numbers give the same plan on every machine. There is no trial encoding. The format is in
+//! `ints.rs`.
 
 use saturn_model::varint::zigzag;
 
@@ -21,11 +22,11 @@ pub(in crate::codec) enum Coder {
     Huffman,
 }
 
-/// The centre is about the median of so many residuals.
+/// The centre is the approximate median of this many residuals.
 const SAMPLE: usize = 27;
-/// So many residuals of each order say which orders are worth a look at all of them.
+/// The number of residuals per order that are sampled to decide which orders are evaluated in full.
 const FIRST_SAMPLE: usize = 9;
-/// Bits by which an order may look worse in that sample and still be tried.
+/// Bits by which an order may be worse in that sample and still be evaluated.
 const SAMPLE_TOLERANCE: u32 = 5;
 
 /// How a column will be encoded, and what that costs.
@@ -38,12 +39,12 @@ pub(in crate::codec) struct Plan {
     pub(in crate::codec) code: Option<Code>,
     /// The width of the only block, if the residuals fit one and are packed.
     pub(in crate::codec) width: u32,
-    /// Bits of the residuals, and a little for the rest. Exact for up to 128 residuals, else not too low
-    /// by more than the restart points.
+    /// Bits of the residuals, plus a little for the header. Exact for up to 128 residuals; otherwise too low
+    /// by at most the restart points.
     pub(in crate::codec) cost: u64,
 }
 
-/// Vectors that are used again from column to column.
+/// Buffers that are reused from column to column.
 #[derive(Clone, Debug, Default)]
 pub(in crate::codec) struct Buffers {
     pub(in crate::codec) scaled: Vec<i64>,
@@ -58,7 +59,7 @@ pub(in crate::codec) fn choose_plan(numbers: &[i64], effort: Effort, buffers: &m
     let sampled = Order::ALL.map(|order| sampled_centre::<FIRST_SAMPLE>(numbers_scaled, order).1);
     let limit = *sampled.iter().min().expect("three orders");
     for (order, cost) in Order::ALL.into_iter().zip(sampled) {
-        // Looking at all residuals costs more than all else here: an order that seems much worse is passed.
+        // Evaluating all residuals is the most expensive step, so skip an order whose sample is much worse.
         if order.head() > numbers.len() || cost > limit + SAMPLE_TOLERANCE {
             continue;
         }
@@ -82,7 +83,7 @@ pub(in crate::codec) fn choose_plan(numbers: &[i64], effort: Effort, buffers: &m
     best
 }
 
-/// The gcd of all differences; 1 if there are none but zeros.
+/// The gcd of all differences; 1 if all of them are zero.
 fn gcd_of_deltas(numbers: &[i64]) -> u64 {
     let mut gcd = 0_u64;
     for pair in numbers.windows(2) {
@@ -103,8 +104,8 @@ fn gcd_of_deltas(numbers: &[i64]) -> u64 {
     if gcd > i64::MAX.unsigned_abs() { 1 } else { gcd.max(1) }
 }
 
-/// Replaces `scaled` by `y` if there is a gcd, and returns a column with the differences of `y`. Sums of
-/// divided differences, because a distance that wrapped need not be a multiple of the gcd.
+/// Returns a column with the same differences as `y`, using `scaled` if there is a gcd. It sums the divided
+/// differences, because a distance that wrapped need not be a multiple of the gcd.
 pub(in crate::codec) fn scale_down<'a>(numbers: &'a [i64], gcd: u64, scaled: &'a mut Vec<i64>) -> &'a [i64] {
     if gcd == 1 {
         return numbers;
@@ -121,7 +122,7 @@ pub(in crate::codec) fn scale_down<'a>(numbers: &'a [i64], gcd: u64, scaled: &'a
     scaled
 }
 
-/// Zigzagged residuals of this order into `residuals`.
+/// Fills `residuals` with the zigzag-encoded residuals of this order.
 pub(in crate::codec) fn fill_residuals(numbers: &[i64], order: Order, centre: i64, residuals: &mut Vec<u64>) {
     residuals.clear();
     let delta = |pair: &[i64]| pair[1].wrapping_sub(pair[0]);
@@ -142,8 +143,8 @@ pub(in crate::codec) fn fill_residuals(numbers: &[i64], order: Order, centre: i6
     }
 }
 
-/// About the median of `SAMPLE` (a power of three) evenly spaced residuals, and the bits of those; good enough,
-/// and the same work for all lengths.
+/// Returns the approximate median of `SAMPLE` (a power of three) evenly spaced residuals, and their cost in
+/// bits. The work is the same for all column lengths.
 fn sampled_centre<const SAMPLE: usize>(numbers: &[i64], order: Order) -> (i64, u32) {
     let count = numbers.len().saturating_sub(order.head());
     if count == 0 {
@@ -164,7 +165,7 @@ fn sampled_centre<const SAMPLE: usize>(numbers: &[i64], order: Order) -> (i64, u
     (centre, bits.sum())
 }
 
-/// The median of the medians of threes, and so on: near the median, without a branch.
+/// Approximates the median without branches, by repeatedly taking medians of three.
 fn median_of_medians<const SAMPLE: usize>(mut sample: [i64; SAMPLE]) -> i64 {
     let mut left = SAMPLE;
     while left > 1 {
@@ -177,8 +178,8 @@ fn median_of_medians<const SAMPLE: usize>(mut sample: [i64; SAMPLE]) -> i64 {
     sample[0]
 }
 
-/// The coder for residuals with these bit lengths, other than Huffman, the best width of all of them, and the
-/// cost in bits.
+/// Returns the cheapest coder other than Huffman for residuals with these bit lengths, their best width, and
+/// the cost in bits.
 fn cheapest_coder(counts: &Histogram) -> (Coder, u32, u64) {
     let total: u32 = counts.iter().sum();
     if counts[0] == total {
@@ -195,14 +196,14 @@ fn cheapest_coder(counts: &Histogram) -> (Coder, u32, u64) {
     (Coder::Packed, width, packed)
 }
 
-/// Changes the plan for residuals with these bit lengths if Huffman is worth it.
+/// Switches the plan to Huffman coding if that saves enough for residuals with these bit lengths.
 fn try_huffman(plan: &mut Plan, counts: &Histogram) {
     if huffman::cost_min(counts) * 10 > plan.cost * 9 {
         return;
     }
     let code = Code::of(counts);
     let huffman = code.cost(counts) + code.table_cost() + 16;
-    // It decodes several times slower than the others, so it must save a tenth.
+    // Huffman decodes several times slower than the other coders, so it must save a tenth.
     if huffman * 10 <= plan.cost * 9 {
         *plan = Plan { coder: Coder::Huffman, code: Some(code), cost: huffman, ..*plan };
     }

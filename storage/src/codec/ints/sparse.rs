@@ -1,10 +1,11 @@
-//! Numbers that are mostly zero: the gaps between the others as Rice codes, and the others packed.
+//! Sparse coder for numbers that are mostly zero: Rice codes for the gaps, and bit packing for the nonzero
+//! numbers.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
-//! | others | varint | `k`, the count of numbers that are not zero |
-//! | gaps | bits, filled up to a byte | per other number, the zeros before it: quotient by 2^`b` in unary (ones, then a zero), then `b` bits of the rest |
-//! | values | blocks of `bitpack.rs` | the `k` numbers, each less one |
+//! | nonzero | varint | `k`, the count of nonzero numbers |
+//! | gaps | bits, filled up to a byte | per nonzero number, the zeros before it: quotient by 2^`b` in unary (ones, then a zero), then `b` bits of the remainder |
+//! | values | blocks of `bitpack.rs` | the `k` numbers, each minus one |
 //!
 //! `b` is not stored: it is the whole part of log2 of the mean gap (Rice's parameter for geometric gaps).
 
@@ -14,21 +15,21 @@ use super::bitpack::{self, BLOCK, Histogram};
 use crate::codec::bitio::{BitReader, BitWriter, bit_length, low_mask};
 use crate::wire::Reader;
 
-/// So many places are found once, before the values; those of longer streams twice.
+/// The first this many positions are decoded once and buffered. Later positions are decoded twice.
 const PLACES_MAX: usize = 512;
 
-/// The Rice parameter of `others` gaps that hold `zeros` zeros.
+/// The Rice parameter for `nonzero` gaps that hold `zeros` zeros in total.
 fn rice_bits(zeros: u64, others: u64) -> u32 {
     bit_length(zeros / others.max(1)).saturating_sub(1)
 }
 
-/// At most so many bits, by the histogram of the numbers.
+/// An upper bound for the encoded size in bits, from the counts of bit lengths.
 pub(in crate::codec) fn cost_max(counts: &Histogram) -> u64 {
     let others = u64::from(counts[1..].iter().sum::<u32>());
     let zeros = u64::from(counts[0]);
     let rice = rice_bits(zeros, others);
     let gaps = (zeros >> rice) + others * u64::from(1 + rice);
-    // Less one, a number is at most as long; the numbers 1 become 0, so length 1 may count as 0.
+    // Subtracting one never makes a number longer. Ones become zeros, so length 1 counts as length 0.
     let mut shorter = *counts;
     shorter[0] = 0;
     let ones = std::mem::take(&mut shorter[1]);
@@ -58,7 +59,7 @@ pub(in crate::codec) fn encode(numbers: &[u64], out: &mut Vec<u8>) {
     bitpack::encode(&others, out);
 }
 
-/// Gives the places and numbers that are not zero to `each`, of `count` numbers.
+/// Decodes `count` numbers, and passes the position and value of each nonzero number to `each`.
 pub(in crate::codec) fn each_other(
     reader: &mut Reader<'_>,
     count: usize,
@@ -77,7 +78,7 @@ pub(in crate::codec) fn each_other(
         *place = u32::try_from(at).ok()?;
         at += 1;
     }
-    // The values begin behind all gaps.
+    // The values begin after all gaps.
     if others > PLACES_MAX {
         gaps = skim.clone();
         for _ in PLACES_MAX..others {

@@ -1,4 +1,4 @@
-//! Flushes in the middle of a replay, records that do not fit, and progress in words.
+//! Tests of startup: flushes during a replay, inconsistent records, and progress reporting.
 
 use saturn_model::{
     BatchHistograms, Fingerprint, Labels, Sample, Selection, ShardBatch, TenantId, TimestampMs,
@@ -21,7 +21,7 @@ fn open(options: EngineOptions) -> Result<Engine, StorageError> {
     Engine::open(options, &mut Registry::default())
 }
 
-/// A sample each for ten series in as many shards.
+/// Appends one sample to each of ten series in ten shards.
 fn append(engine: &Engine, time: i64) {
     let batches = (0..10_u16).map(|i| {
         let labels = Labels::from_pairs([("n", i.to_string().as_str())]).expect("valid");
@@ -60,7 +60,7 @@ fn a_replay_with_too_little_memory_gets_further_each_time() {
     copy_dir(&live, &killed);
     drop(engine);
 
-    // Without the tenth segment a start must fail, but what is before it is flushed and gone.
+    // Without the tenth WAL file the startup must fail, but the earlier files are flushed and removed.
     let tenth = killed.join("wal").join("00000010.wal");
     let aside = dir.path().join("tenth");
     fs::rename(&tenth, &aside).expect("moved");
@@ -150,7 +150,7 @@ fn the_durable_position_grows_over_the_directorys_life() {
     engine.flush().expect("flushed");
     append(&engine, 30_000_000);
     let position = grows(engine.durable_position());
-    // A file that cannot be synced: the log goes on in a new one.
+    // Make a sync fail, so that the WAL continues in a new file.
     engine.store().wal().fail_next_syncs(1);
     append(&engine, 31_000_000);
     assert!(grows(engine.durable_position()).log_file > position.log_file);
@@ -165,7 +165,7 @@ fn the_durable_position_grows_over_the_directorys_life() {
     let engine = open(options(&live)).expect("opened");
     assert!(engine.recovered_position() >= before_kill);
     grows(engine.durable_position());
-    // Nothing was appended since, and it shows all the same that the copy is of before.
+    // The position shows that the copy is older, although nothing was appended since.
     let copy = open(options(&old)).expect("opened");
     assert!(copy.recovered_position() < engine.durable_position());
 }

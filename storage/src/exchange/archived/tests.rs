@@ -1,4 +1,4 @@
-//! Days and windows leave for the archive and come back.
+//! Tests of archiving and restoring days and windows.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -38,7 +38,7 @@ fn tenant(name: &str) -> TenantId {
     TenantId::new(name).expect("valid")
 }
 
-/// Seven series of two tenants; one changes to native histograms at noon.
+/// Appends seven series of two tenants; one changes to native histograms at noon.
 fn append(engine: &Engine, minutes: std::ops::Range<i64>) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     for number in 0..7_i32 {
@@ -96,7 +96,7 @@ fn restore(engine: &Engine, (start, end): (i64, i64), rows: &Rows) -> Result<u64
     Ok(imported.samples)
 }
 
-/// All series of a tenant, with all that they have.
+/// Returns all series of a tenant with all their data.
 fn select(engine: &Engine, of: &str) -> Vec<String> {
     let (start, end) = (TimestampMs(i64::MIN), TimestampMs(i64::MAX));
     let selection = Selection { tenant: tenant(of), matchers: Vec::new(), start, end, windows: None };
@@ -282,10 +282,10 @@ fn the_rows_selected_for_a_series_name_it() {
 /// An archive in memory.
 #[derive(Debug, Default)]
 struct Shelf {
-    /// Each with its revision.
+    /// The object of each day, with its revision.
     days: Mutex<BTreeMap<TimestampMs, (u64, StoredObject)>>,
     deleted_through: AtomicU64,
-    /// How often somebody has read samples.
+    /// The number of page reads.
     reads: AtomicUsize,
     is_away: AtomicBool,
     kept: Option<Duration>,
@@ -358,7 +358,7 @@ impl Archive for Shelf {
     }
 }
 
-/// What a reader gets who looks at each sample.
+/// Reads as a query that needs every sample would.
 fn read_all(engine: &Engine) -> Vec<(usize, bool)> {
     let figure = Some(Figure::Values);
     let windows = Windows { first_ms: 3 * DAY, last_ms: 3 * DAY, step_ms: 0, range_ms: 3 * DAY, figure };
@@ -413,7 +413,7 @@ fn samples_go_once_the_archive_has_them_and_are_read_there() {
     assert!(few.iter().all(|(len, is_exact)| *len < 1000 && !is_exact), "{few:?}");
     shelf.is_away.store(false, Ordering::Relaxed);
 
-    // What is deleted is hidden at once, and leaves the archive with the next object.
+    // Deleted samples are hidden at once, and leave the archive with the next object.
     let delete = |number: &str, (start, end): (i64, i64), epoch: u64| {
         let matchers = vec![Matcher::new("number", MatchOp::Equal, number).expect("valid")];
         let (start, end) = (TimestampMs(start), TimestampMs(end));
@@ -439,7 +439,7 @@ fn samples_go_once_the_archive_has_them_and_are_read_there() {
     assert_eq!(engine.store().rocks.load_meta().expect("read").tombstones, []);
 }
 
-/// An engine with two merged days, and an archive that has neither yet.
+/// An engine with two compacted days, and an archive that has neither yet.
 fn with_archive(dir: &Path, shelf: Shelf) -> (Engine, Arc<Shelf>) {
     let (engine, shelf) = (open(dir), Arc::new(shelf));
     engine.use_archive(Arc::clone(&shelf) as Arc<dyn Archive>);

@@ -1,6 +1,7 @@
-//! The union of a shard's samples on this node and in objects of the archive, series by series.
+//! Merges a shard's local samples with those in archived objects, series by series.
 //!
-//! A series that this node lacks is never taken for deleted: only the deletions that come with an object remove anything from it.
+//! A series that this node lacks is never treated as deleted: only the deletions that come with an object
+//! remove anything from it.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -20,13 +21,13 @@ use crate::segments::tiers::{Combined, Downsampled};
 pub(super) struct UnionSeries {
     pub(super) key: SeriesKey,
     pub(super) tenant: TenantId,
-    /// Its labels and raw samples.
+    /// The labels and raw samples of the series.
     pub(super) raw: SeriesColumns,
-    /// The whole day, if some of its raw samples exist nowhere any more.
+    /// The downsampled data of the whole day, if some of its raw samples no longer exist anywhere.
     pub(super) downsampled: Option<Downsampled>,
-    /// Whether an object or this node has its tier of five minutes.
+    /// Whether an object or this node has the five-minute tier of the series.
     pub(super) has_five_minutes: bool,
-    /// Whether this node has something that the objects lack.
+    /// Whether this node has samples that the objects lack.
     pub(super) is_extended: bool,
     /// Raw samples of the objects that their deletions remove.
     pub(super) deleted: u64,
@@ -36,7 +37,7 @@ pub(super) fn key_of(tenant: &TenantId, labels: &Labels) -> SeriesKey {
     SeriesKey::new(labels.metric_name(), Fingerprint::of(tenant, labels.as_encoded()))
 }
 
-/// Whether a series is among those of a selection, at any time.
+/// Whether a selection matches a series, ignoring its time range.
 pub(super) fn is_selected(selection: &Selection, tenant: &TenantId, labels: &Labels) -> bool {
     selection.tenant == *tenant
         && selection.matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or("")))
@@ -70,7 +71,7 @@ impl<'o> Source<'o> {
         self.next_raw.into_iter().chain(self.downsampled.keys().next().copied()).min()
     }
 
-    /// Takes a series, if it is the next one.
+    /// Consumes and returns the series `key`, if it is the next one.
     fn take(&mut self, key: SeriesKey) -> Result<Option<ExportedSeries>, StorageError> {
         let mut series = self.downsampled.remove(&key);
         if self.next_raw == Some(key) {
@@ -99,7 +100,7 @@ pub(super) struct Union<'s, 'a, 'o> {
 }
 
 impl<'s, 'a, 'o> Union<'s, 'a, 'o> {
-    /// `with_downsampled`: whether `range` is a day, whose downsampled data is wanted.
+    /// Creates the cursor. `with_downsampled` says whether `range` is a day whose downsampled data is needed.
     pub(super) fn new(
         export: Export<'s, 'a>,
         mut open: OpenWindow<'a>,
@@ -112,7 +113,7 @@ impl<'s, 'a, 'o> Union<'s, 'a, 'o> {
         Ok(Self { export, open, next_local, sources, range })
     }
 
-    /// The next series. It may have nothing left.
+    /// Returns the next series. It may have no samples left.
     pub(super) fn next(&mut self) -> Result<Option<UnionSeries>, StorageError> {
         let local_key = self.next_local.as_ref().map(|(key, _)| *key);
         let Some(key) = self.sources.iter().filter_map(Source::next_key).chain(local_key).min() else {
@@ -174,7 +175,8 @@ fn add_raw(raw: &mut SeriesColumns, other: SeriesColumns) {
     raw.labels = other.labels;
 }
 
-/// Returns the downsampled data with the raw samples in it, or completes the raw samples if nothing else is left out.
+/// Combines downsampled data with raw samples. If no gaps remain, completes `raw` and returns `None`;
+/// otherwise returns the downsampled data including the raw samples.
 fn combine(downsampled: Downsampled, raw: &mut SeriesColumns) -> Result<Option<Downsampled>, StorageError> {
     if downsampled.count() == 0 {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! A shard given out and taken: equal digests on both sides, whatever was there, wherever it was interrupted.
+//! Tests of shard export and import: both sides end with equal digests, for any initial data and any
+//! interruption.
 
 use std::ops::Range;
 use std::path::Path;
@@ -32,7 +33,7 @@ fn open_armed(dir: &Path, armed: &Armed) -> Engine {
         scrub_interval: None,
         retention: Retention::of_all(None),
         reserve_bytes: 0,
-        // Whoever has no sample leaves memory with the next flush.
+        // A series without new samples is evicted by the next flush.
         series_idle: Duration::ZERO,
         steps: StepHook::new(move |step| match armed.lock().take_if(|armed| *armed == step) {
             Some(_) => Err(std::io::Error::other("injected")),
@@ -53,7 +54,8 @@ fn folder() -> tempfile::TempDir {
     folder.expect("temporary directory")
 }
 
-/// Series, time and value; every fourth series has native histograms where values are above 2.
+/// Appends (series, timestamp, value) tuples. Every fourth series has native histograms where values are
+/// above 2.
 fn append(engine: &Engine, samples: &[(u32, i64, f64)]) {
     let mut batches =
         ["alpha", "beta"].map(|name| ShardBatch::new(TenantId::new(name).expect("valid"), SHARD));
@@ -90,7 +92,7 @@ fn digests(engine: &Engine) -> Vec<[u64; 256]> {
     (0..WINDOWS).map(digest).collect()
 }
 
-/// Everything that both tenants' queries show.
+/// Reads all data of both tenants.
 fn read(engine: &Engine) -> Vec<String> {
     let mut all = Vec::new();
     for name in ["alpha", "beta"] {
@@ -107,7 +109,8 @@ fn read(engine: &Engine) -> Vec<String> {
     all
 }
 
-/// All of the shard, by chunks of `chunk_bytes`; every `interrupted`th one is followed by a new snapshot.
+/// Transfers the whole shard in chunks of `chunk_bytes`, taking a new snapshot after every `interrupted`
+/// chunks.
 fn transfer(from: &Engine, to: &Engine, chunk_bytes: usize, interrupted: usize) -> Imported {
     let mut importer = to.importer(SHARD, 0).expect("an importer");
     let (mut cursor, mut sum) = (None, Imported::default());
@@ -179,7 +182,8 @@ proptest! {
         let (digest, all) = (digests(&a), read(&a));
         prop_assert_eq!(&digests(&b), &digest);
         prop_assert_eq!(&read(&b), &all);
-        // Again: nothing changes. And series that came in between are others.
+        // A second transfer changes nothing, and series that are created afterwards stay distinct from the
+        // imported ones.
         let again = transfer(&a, &b, chunk_bytes, interrupted);
         prop_assert_eq!(again.new_series, 0);
         prop_assert_eq!(&digests(&b), &digest);
@@ -225,7 +229,7 @@ fn a_snapshot_stays_as_it_was() {
     let snapshot = a.snapshot(SHARD);
     assert!(snapshot.log_position() > LogPosition::default());
     assert_eq!(snapshot.windows(), [0, WINDOW_MS, 2 * WINDOW_MS].map(TimestampMs));
-    // Everything goes: samples, segments, series and their rows.
+    // Remove everything: samples, segments, series and their rows.
     for name in ["alpha", "beta"] {
         delete(&a, name, None, 0..i64::MAX);
     }
@@ -314,7 +318,7 @@ fn a_crash_at_any_step_leaves_all_or_nothing() {
         *armed.lock() = Some(*step);
         let died = engine.importer(SHARD, 0).expect("an importer").ingest(&chunks);
         assert!(matches!(died, Err(StorageError::Unavailable { .. })), "{step}: {died:?}");
-        // Series that come now must not get the ordinals of those that were about to come.
+        // New series must not get the ordinals that the interrupted import reserved.
         append(&engine, &[(501, 8, 1.0), (3, 9, 1.0)]);
         let killed = folder.path().join(format!("{}-killed", step.replace(' ', "-")));
         copy_dir(&dir, &killed);
@@ -324,7 +328,7 @@ fn a_crash_at_any_step_leaves_all_or_nothing() {
             assert_eq!(count, if all { 202 } else { 3 }, "{step}");
             assert_eq!(engine.store().rocks.tables(), if all { 3 } else { engine.store().rocks.tables() });
             if !is_killed && *step == "import: committed" {
-                // It does not know that it did: that is for the next start.
+                // The running engine does not know that the import committed; the next startup does.
                 continue;
             }
             engine.importer(SHARD, 0).expect("an importer").ingest(&chunks).expect("taken");

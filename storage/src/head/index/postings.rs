@@ -1,22 +1,22 @@
-//! The series of a shard that have a label pair. Most pairs have few series, or a run of neighbours (all series
-//! of one target): these must not take a bitmap each.
+//! Posting lists: the series of a shard that have a label pair. Most pairs have few series, or a run of
+//! consecutive ordinals (all series of one target), so these cases avoid the cost of a bitmap.
 
 use std::hash::Hasher;
 
 use roaring::RoaringBitmap;
 
-/// Most ordinals that are kept as a list.
+/// Maximum number of ordinals that are stored as a list.
 const FEW_MAX: usize = 64;
 
-/// Ordinals of at least one series.
+/// A non-empty set of series ordinals.
 #[derive(Debug)]
 pub(crate) enum Posting {
-    /// From the first to the last, both inclusive.
+    /// Consecutive ordinals from `first` to `last`, both inclusive.
     Run { first: u32, last: u32 },
-    /// Ascending.
+    /// A short ascending list.
     #[expect(clippy::box_collection, reason = "a pointer is what keeps all postings at 16 bytes")]
     Few(Box<Vec<u32>>),
-    /// Anything else.
+    /// A bitmap, for all other cases.
     Many(Box<RoaringBitmap>),
 }
 
@@ -51,7 +51,7 @@ impl Posting {
         }
     }
 
-    /// Without `gone`; `None` if nothing is left.
+    /// Returns the posting without the ordinals in `removed`, or `None` if none are left.
     pub(crate) fn without(self, gone: &RoaringBitmap) -> Option<Self> {
         match self {
             Self::Run { first, last } if gone.range_cardinality(first..=last) == 0 => Some(self),
@@ -67,7 +67,7 @@ impl Posting {
         }
     }
 
-    /// The smallest form. `None` if there are no ordinals.
+    /// Converts a bitmap to the smallest representation. Returns `None` if it is empty.
     fn from_bitmap(mut bitmap: RoaringBitmap) -> Option<Self> {
         let (first, last, count) = (bitmap.min()?, bitmap.max()?, bitmap.len());
         Some(if u64::from(last - first) + 1 == count {
@@ -80,7 +80,7 @@ impl Posting {
         })
     }
 
-    /// Makes it as small as it can be.
+    /// Minimizes the memory use of the posting.
     pub(crate) fn optimize(&mut self) {
         match self {
             Self::Run { .. } => {}
@@ -91,7 +91,7 @@ impl Posting {
         }
     }
 
-    /// Adds its ordinals to a set.
+    /// Adds the ordinals to `set`.
     pub(crate) fn add_to(&self, set: &mut RoaringBitmap) {
         match self {
             Self::Run { first, last } => {
@@ -102,7 +102,7 @@ impl Posting {
         }
     }
 
-    /// Takes its ordinals out of a set.
+    /// Removes the ordinals from `set`.
     pub(crate) fn remove_from(&self, set: &mut RoaringBitmap) {
         match self {
             Self::Run { first, last } => {
@@ -117,7 +117,7 @@ impl Posting {
         }
     }
 
-    /// Leaves in a set only its ordinals.
+    /// Intersects `set` with the ordinals.
     pub(crate) fn narrow(&self, set: &mut RoaringBitmap) {
         match self {
             Self::Run { first, last } => {
@@ -131,7 +131,7 @@ impl Posting {
         }
     }
 
-    /// Whether one of its ordinals is in the set.
+    /// Whether any of the ordinals is in `set`.
     pub(crate) fn touches(&self, set: &RoaringBitmap) -> bool {
         match self {
             Self::Run { first, last } => set.range_cardinality(*first..=*last) > 0,
@@ -140,7 +140,7 @@ impl Posting {
         }
     }
 
-    /// How many of its ordinals are in the set.
+    /// The number of ordinals that are in `set`.
     pub(crate) fn count_in(&self, set: &RoaringBitmap) -> u64 {
         match self {
             Self::Run { first, last } => set.range_cardinality(*first..=*last),
@@ -163,7 +163,7 @@ impl Posting {
         }
     }
 
-    /// Roughly the bytes behind the pointer.
+    /// Approximate heap size in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         match self {
             Self::Run { .. } => 0,
@@ -173,7 +173,7 @@ impl Posting {
     }
 }
 
-/// Pair numbers are small and dense: one multiplication spreads them.
+/// Hasher for pair IDs. They are small and dense, so one multiplication spreads them.
 #[derive(Debug, Default)]
 pub(crate) struct PairHasher(u64);
 

@@ -1,18 +1,18 @@
-//! The records of the series in memory, by ordinal: tenant, fingerprint, label pairs.
+//! Delta-encoded records of the in-memory series, by ordinal: tenant, fingerprint and label pairs.
 //!
-//! Series arrive target by target, so a series usually shares most pairs with the one before it. Records
-//! are kept in blocks of up to 32, each record as its difference to the one before:
+//! Series arrive target by target, so a series usually shares most pairs with the previous one. Records are
+//! stored in blocks of up to 32, each as its difference from the previous record:
 //!
 //! | field | bytes | content |
 //! |---|---|---|
 //! | step | varint | ordinal minus the one before (minus the block's first) |
-//! | shape | 1 | 0: tenant, number of pairs and place of the metric's name as before; 1: they follow |
-//! | tenant, pairs, place | varint each | if they differ; the place counts from 1, 0 is none |
+//! | shape | 1 | 0: tenant, number of pairs and position of the metric name as before; 1: they follow |
+//! | tenant, pairs, position | varint each | if they differ; the position counts from 1, 0 is none |
 //! | changed | (pairs + 7) / 8 | bit i: pair i is not the one before |
 //! | pairs | varint each | those that changed |
 //! | fingerprint | 16 | |
 //!
-//! This lives in memory only.
+//! This format exists only in memory.
 
 use roaring::RoaringBitmap;
 use saturn_model::Fingerprint;
@@ -21,7 +21,7 @@ use saturn_model::varint::put_varint;
 use super::symbols::PairId;
 use crate::wire::Reader;
 
-/// Records of a block: a look-up reads half of them.
+/// The number of records per block. A lookup decodes half of them on average.
 const BLOCK_RECORDS: usize = 32;
 
 /// One series.
@@ -31,9 +31,9 @@ pub(crate) struct Record {
     /// Position of the tenant in the shard.
     pub(crate) tenant: u32,
     pub(crate) fingerprint: u128,
-    /// Where among `pairs` the metric's name is.
+    /// The position of the metric name in `pairs`.
     pub(crate) metric: Option<u32>,
-    /// In the order of the labels.
+    /// The label pairs, in label order.
     pub(crate) pairs: Vec<PairId>,
 }
 
@@ -92,19 +92,19 @@ impl Records {
         self.len
     }
 
-    /// A cursor, for look-ups that ascend.
+    /// Returns a cursor, which is fastest for ascending lookups.
     pub(crate) fn cursor(&self) -> Cursor<'_> {
         Cursor { records: self, block: usize::MAX, reader: Reader::new(&[]), record: Record::default() }
     }
 
-    /// All of them, ascending.
+    /// Calls `each` for every record, ascending.
     pub(crate) fn for_each(&self, mut each: impl FnMut(&Record)) {
         for block in &self.blocks {
             block.for_each(&mut each);
         }
     }
 
-    /// Takes out those of `gone`, and gives each to `each`.
+    /// Removes the records with ordinals in `removed`, and passes each to `each`.
     pub(crate) fn remove(&mut self, gone: &RoaringBitmap, mut each: impl FnMut(&Record)) {
         let mut kept: Vec<Record> = Vec::with_capacity(BLOCK_RECORDS);
         for at in 0..self.blocks.len() {
@@ -170,7 +170,7 @@ impl Block {
     }
 }
 
-/// What the first record of a block differs from.
+/// The base record that the first record of a block is encoded against.
 fn before(first: u32) -> Record {
     Record { ordinal: first, ..Record::default() }
 }
@@ -199,7 +199,7 @@ fn encode(out: &mut Vec<u8>, last: &Record, record: &Record) {
     out.extend_from_slice(&record.fingerprint.to_le_bytes());
 }
 
-/// Changes the record before into the next one.
+/// Decodes the next record in place of the previous one.
 fn decode(reader: &mut Reader<'_>, record: &mut Record) -> Option<()> {
     record.ordinal = record.ordinal.checked_add(u32::try_from(reader.varint()?).ok()?)?;
     if reader.u8()? != 0 {
@@ -219,7 +219,7 @@ fn decode(reader: &mut Reader<'_>, record: &mut Record) -> Option<()> {
     Some(())
 }
 
-/// Looks records up. Ascending look-ups read every block once.
+/// Cursor for record lookups. Ascending lookups decode every block only once.
 #[derive(Debug)]
 pub(crate) struct Cursor<'a> {
     records: &'a Records,

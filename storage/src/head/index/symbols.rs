@@ -1,10 +1,11 @@
-//! The label pairs of one tenant. Each is stored once for all shards of the node, and has a number.
+//! The symbol table of one tenant. Each label pair is stored once for all shards of the node, and has an ID.
 //!
-//! A pair exists for as long as a series in memory uses it: [`Symbols::intern`] counts up, [`Symbols::release`]
-//! counts down, and the number of an unused pair may be reused. So a number is valid only while its series cannot
-//! be removed: shards hold the lock on their index from finding pairs to using them.
+//! A pair exists for as long as an in-memory series uses it: [`Symbols::intern`] increments its reference
+//! count, [`Symbols::release`] decrements it, and the ID of an unused pair may be reused. So an ID is valid
+//! only while its series cannot be removed: shards hold their index lock from looking pairs up until they
+//! have used them.
 //!
-//! The lock here is only held briefly. A scan of many values holds it piece by piece.
+//! The table's lock is only held briefly. A scan of many values releases it between batches.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::Bound;
@@ -15,14 +16,15 @@ use parking_lot::{Mutex, RwLock};
 use roaring::RoaringBitmap;
 use saturn_model::{Cache, Labels, METRIC_NAME, Matcher, TenantId, append_label_pair};
 
-/// Values looked at under one hold of the lock.
+/// The number of values that are examined per lock acquisition.
 const VALUES_PER_HOLD: usize = 1024;
-/// So many changes of a label's values are remembered, and tried again under one hold of the lock.
+/// The number of recent value changes that are tracked per label. A cached result is updated for them under
+/// one lock acquisition.
 const CHANGES_MAX: usize = 1024;
-/// Most bytes that remembered results of regular expressions take, per tenant.
+/// Maximum size of the cached matcher results, per tenant.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 
-/// The label that says where a series is from: `host:port`.
+/// The label that identifies the source of a series: `host:port`.
 pub(crate) const INSTANCE: &str = "instance";
 
 /// The host of an `instance`.
@@ -34,10 +36,10 @@ pub(crate) fn host_of(instance: &str) -> &str {
     }
 }
 
-/// A label pair's number.
+/// The ID of a label pair.
 pub(crate) type PairId = u32;
 
-/// The pairs of every tenant on this node.
+/// The symbol tables of all tenants on this node.
 #[derive(Debug, Default)]
 pub(crate) struct Dictionary {
     tenants: Mutex<HashMap<TenantId, Arc<Symbols>>>,
@@ -59,7 +61,7 @@ impl Dictionary {
         }
     }
 
-    /// Roughly the bytes that all pairs take.
+    /// Approximate size of all pairs in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.tenants.lock().values().map(|symbols| symbols.state.read().bytes).sum()
     }
@@ -69,17 +71,17 @@ impl Dictionary {
 #[derive(Debug)]
 pub(crate) struct Symbols {
     state: RwLock<State>,
-    /// Which pairs a matcher selects (see [`Symbols::selected`]).
+    /// Cache of the pairs that each matcher selects (see [`Symbols::selected`]).
     selected: Mutex<Cache<Matching, Selected>>,
 }
 
-/// A matcher, as a key.
+/// A matcher as a cache key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Matching(Box<str>, saturn_model::MatchOp, Box<str>);
 
 #[derive(Clone, Debug)]
 struct Selected {
-    /// Version of the label's values for which it is right.
+    /// The version of the label's values for which this result is valid.
     version: u64,
     pairs: Arc<RoaringBitmap>,
 }
@@ -101,7 +103,7 @@ struct State {
 #[derive(Debug)]
 struct Pair {
     name: u32,
-    /// Series that have it.
+    /// The number of series that have this pair.
     users: AtomicU32,
     value: Arc<str>,
 }
@@ -111,9 +113,9 @@ struct Name {
     text: Arc<str>,
     values: BTreeMap<Arc<str>, PairId>,
     version: u64,
-    /// The latest pairs that came or went, each with the version that it made.
+    /// The most recently added or removed pairs, each with the version that the change produced.
     changes: VecDeque<(u64, PairId)>,
-    /// All changes after this version are among them.
+    /// `changes` contains all changes after this version.
     changes_since: u64,
 }
 
@@ -126,7 +128,7 @@ impl Name {
         }
     }
 
-    /// The pairs that came or went after a version, unless there were too many.
+    /// The pairs that were added or removed after `version`, or `None` if there were too many to track.
     fn changed_after(&self, version: u64) -> Option<impl Iterator<Item = PairId>> {
         let at = self.changes.partition_point(|(changed, _)| *changed <= version);
         (version >= self.changes_since).then(|| self.changes.range(at..).map(|(_, pair)| *pair))
@@ -164,7 +166,7 @@ impl Symbols {
         }
     }
 
-    /// Series that are gone do not use these pairs any more: one mention each per series.
+    /// Releases the pairs of removed series. A pair must be listed once for each series that used it.
     pub(crate) fn release(&self, pairs: &[PairId]) {
         let mut state = self.state.write();
         for pair in pairs {
@@ -174,17 +176,17 @@ impl Symbols {
         }
     }
 
-    /// The number of a pair, if it is there.
+    /// The ID of a pair, if it exists.
     pub(crate) fn find(&self, name: &str, value: &str) -> Option<PairId> {
         self.state.read().find(name, value)
     }
 
-    /// How many hosts the series are from.
+    /// The number of distinct hosts among the series.
     pub(crate) fn hosts(&self) -> u64 {
         self.state.read().hosts.len() as u64
     }
 
-    /// How many hosts the series are from; `None` if this is one of them.
+    /// The number of distinct hosts among the series, or `None` if `host` is one of them.
     pub(crate) fn hosts_without(&self, host: &str) -> Option<u64> {
         let state = self.state.read();
         (!state.hosts.contains_key(host)).then_some(state.hosts.len() as u64)
@@ -201,14 +203,14 @@ impl Symbols {
         Labels::from_encoded(&encoded).expect("the pairs of a label set, in its order")
     }
 
-    /// Gives a pair's name and value to `with`.
+    /// Calls `with` with the name and value of a pair.
     pub(crate) fn with_texts<T>(&self, pair: PairId, with: impl FnOnce(&str, &str) -> T) -> T {
         let state = self.state.read();
         let (name, value) = state.texts(pair);
         with(name, value)
     }
 
-    /// Gives each of these pairs with its name and value to `each`.
+    /// Calls `each` with the ID, name and value of each of these pairs.
     pub(crate) fn for_each(&self, pairs: &[PairId], mut each: impl FnMut(PairId, &str, &str)) {
         for some in pairs.chunks(VALUES_PER_HOLD) {
             let state = self.state.read();
@@ -226,8 +228,8 @@ impl Symbols {
         values.into_iter().flatten().map(|(value, pair)| (Arc::clone(value), *pair)).collect()
     }
 
-    /// Leaves those that [`Symbols::values`] gave for which `stays` is true, and adds the others to `gone`. The caller holds the
-    /// lock on a shard's index.
+    /// Keeps the entries from [`Symbols::values`] for which `keep` is true, and moves the other values to
+    /// `removed`. The caller holds the lock on a shard's index.
     pub(crate) fn retain_values(
         &self,
         values: &mut Vec<(Arc<str>, PairId)>,
@@ -236,7 +238,7 @@ impl Symbols {
     ) {
         let state = self.state.read();
         values.retain(|(value, pair)| {
-            // The number may be that of another pair by now.
+            // The ID may have been reused for another pair by now.
             let is_same = || Arc::ptr_eq(&state.pairs[*pair as usize].value, value);
             let stays = stays(*pair) || !is_same();
             if !stays {
@@ -264,15 +266,15 @@ impl Symbols {
         }
     }
 
-    /// Where among `pairs` the metric's name is.
+    /// The position of the metric name in `pairs`.
     pub(crate) fn metric_position(&self, pairs: &[PairId]) -> Option<usize> {
         let state = self.state.read();
         let metric = *state.by_name.get(METRIC_NAME)?;
         pairs.iter().position(|pair| state.pairs[*pair as usize].name == metric)
     }
 
-    /// The pairs of the matcher's label whose values satisfy it; for a matcher that accepts series without the
-    /// label, those that do not. They are looked for once and remembered.
+    /// The pairs of the matcher's label whose values satisfy it. For a matcher that accepts series without
+    /// the label, returns the pairs that do not satisfy it. The result is cached.
     pub(crate) fn selected(&self, matcher: &Matcher) -> Arc<RoaringBitmap> {
         let wanted = !matcher.matches_empty();
         let key = Matching(matcher.name().into(), matcher.op(), matcher.value().into());
@@ -304,7 +306,7 @@ impl Symbols {
         pairs
     }
 
-    /// Gives every value of label `name` that begins with `prefix` to `each`, ascending.
+    /// Calls `each` for every value of label `name` that begins with `prefix`, ascending.
     fn scan(&self, name: &str, prefix: Option<&str>, mut each: impl FnMut(PairId, &str)) {
         let prefix = prefix.unwrap_or_default();
         let mut last: Option<Arc<str>> = None;
@@ -334,8 +336,8 @@ impl Symbols {
 }
 
 impl State {
-    /// The earlier selection, updated for the pairs that were added or removed since. `None` if there are too
-    /// many of those.
+    /// Updates a cached selection for the pairs that were added or removed since. Returns `None` if there are
+    /// too many of those.
     fn renewed(
         &self,
         name: &Name,
@@ -346,7 +348,7 @@ impl State {
         let mut pairs = (*known.pairs).clone();
         for pair in changed {
             let value = &self.pairs[pair as usize].value;
-            // The number may be that of another pair by now.
+            // The ID may have been reused for another pair by now.
             let is_there = name.values.get(value) == Some(&pair);
             if is_there && selects(value) {
                 pairs.insert(pair)
@@ -370,7 +372,7 @@ impl State {
         (&self.names[pair.name as usize].text, &pair.value)
     }
 
-    /// Adds a pair that nobody uses yet.
+    /// Adds a pair without references.
     fn add(&mut self, name: &str, value: &str) -> PairId {
         self.version += 1;
         let name_id = match self.by_name.get(name) {
@@ -427,7 +429,7 @@ impl State {
     }
 }
 
-/// Puts something where there is room. Returns where.
+/// Stores `new` in a free entry, or appends it. Returns its index.
 fn place<T>(all: &mut Vec<T>, free: &mut Vec<u32>, new: T) -> u32 {
     if let Some(at) = free.pop() {
         all[at as usize] = new;
@@ -437,7 +439,7 @@ fn place<T>(all: &mut Vec<T>, free: &mut Vec<u32>, new: T) -> u32 {
     u32::try_from(all.len() - 1).expect("fewer than 2^32 label pairs fit in memory")
 }
 
-/// Roughly what a pair takes: its text, its place in the table, its share of a tree.
+/// Approximate size of a pair: its string, its table entry and its share of the tree.
 fn pair_bytes(value: &str) -> usize {
     value.len() + 16 + size_of::<Pair>() + 32
 }
@@ -466,7 +468,7 @@ mod tests {
         symbols.release(&two);
         assert_eq!(symbols.find("job", "x"), None);
         assert_eq!(symbols.state.read().bytes, 0);
-        // Numbers are used again.
+        // IDs are reused.
         symbols.intern(&b, &mut one);
         assert!(one.iter().all(|pair| *pair < 3));
         assert_eq!(symbols.labels(&one), b);
@@ -517,8 +519,7 @@ mod tests {
         assert_eq!(count(&matcher), 1501);
         symbols.release(&pairs);
         assert_eq!(count(&matcher), 1500);
-        // A number that gets another label keeps nothing of the old one, and after many changes everything is
-        // searched again.
+        // A reused ID keeps nothing of its old label, and after many changes all values are scanned again.
         symbols.intern(&labels(&[("n", "ayc")]), &mut pairs);
         assert_eq!(count(&matcher), 1501);
         symbols.release(&pairs);

@@ -1,4 +1,4 @@
-//! One tenant's series of one shard in memory: evaluates matchers to ordinals, and lists labels.
+//! The index of one tenant's in-memory series in one shard: evaluates matchers to ordinals, and lists labels.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasherDefault;
@@ -11,7 +11,8 @@ use super::postings::{PairHasher, Posting};
 use super::records::Records;
 use super::symbols::{PairId, Symbols};
 
-/// So few series are looked at one by one rather than the postings of all values that match.
+/// Up to this many candidate series are checked individually, instead of reading the postings of all matching
+/// values.
 const CANDIDATES_MAX: u64 = 512;
 
 /// One tenant's postings in one shard.
@@ -28,7 +29,7 @@ impl TenantIndex {
         Self { tenant, symbols, all: RoaringBitmap::new(), postings: HashMap::default() }
     }
 
-    /// Adds a series above all others.
+    /// Adds a series whose ordinal is above all others.
     pub(super) fn add(&mut self, ordinal: u32, pairs: &[PairId]) {
         self.all.insert(ordinal);
         for pair in pairs {
@@ -39,7 +40,7 @@ impl TenantIndex {
         }
     }
 
-    /// Takes series out that have these pairs, given once for each.
+    /// Removes series. `pairs` lists each of their pairs once per series.
     pub(super) fn remove(&mut self, gone: &RoaringBitmap, mut pairs: Vec<PairId>) {
         self.all -= gone;
         self.symbols.release(&pairs);
@@ -56,7 +57,7 @@ impl TenantIndex {
         }
     }
 
-    /// Makes everything as small as it can be.
+    /// Minimizes the memory use of the postings.
     pub(super) fn optimize(&mut self) {
         self.all.optimize();
         for posting in self.postings.values_mut() {
@@ -90,7 +91,7 @@ impl TenantIndex {
         found.unwrap_or_else(|| self.all.clone())
     }
 
-    /// Leaves the series that satisfy the matcher, by postings. `None` stands for all.
+    /// Restricts `found` to the series that satisfy the matcher, using postings. `None` means all series.
     fn narrow(&self, found: Option<RoaringBitmap>, matcher: &Matcher) -> RoaringBitmap {
         let name = matcher.name();
         let posting = |value: &String| self.postings.get(&self.symbols.find(name, value)?);
@@ -128,7 +129,7 @@ impl TenantIndex {
         }
     }
 
-    /// Gives the postings of the pairs that the matcher selects (see [`Symbols::selected`]) to `each`.
+    /// Calls `each` with the posting of every pair that the matcher selects (see [`Symbols::selected`]).
     fn each_selected(&self, matcher: &Matcher, mut each: impl FnMut(&Posting)) {
         let selected = self.symbols.selected(matcher);
         if selected.len() <= self.postings.len() as u64 {
@@ -139,7 +140,7 @@ impl TenantIndex {
         }
     }
 
-    /// Leaves the candidates that satisfy the matcher, by their labels.
+    /// Returns the candidates that satisfy the matcher, using their labels.
     fn filter(&self, candidates: &RoaringBitmap, matcher: &Matcher, records: &Records) -> RoaringBitmap {
         let selected = self.symbols.selected(matcher);
         let wanted = !matcher.matches_empty();
@@ -179,13 +180,13 @@ impl TenantIndex {
         );
     }
 
-    /// How many series have this label pair.
+    /// The number of series with this label pair.
     pub(crate) fn count(&self, name: &str, value: &str) -> u64 {
         let posting = self.symbols.find(name, value).and_then(|pair| self.postings.get(&pair));
         posting.map_or(0, Posting::len)
     }
 
-    /// Gives every pair with the number of its series to `each`; only of `series`, if given.
+    /// Calls `each` with every pair and its series count, counting only `series` if given.
     pub(crate) fn counts(&self, series: Option<&RoaringBitmap>, mut each: impl FnMut(&str, &str, u64)) {
         let pairs: Vec<PairId> = self.postings.keys().copied().collect();
         self.symbols.for_each(&pairs, |pair, name, value| {
@@ -197,7 +198,7 @@ impl TenantIndex {
         });
     }
 
-    /// Gives every label pair that occurs on any of `series`, with those that have it, to `each`.
+    /// Calls `each` for every label pair that occurs on any of `series`, with the series that have it.
     pub(super) fn each_pair_of(
         &self,
         series: &RoaringBitmap,
@@ -217,7 +218,7 @@ impl TenantIndex {
         }
     }
 
-    /// Bytes in use, roughly.
+    /// Approximate memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         let slot = size_of::<(PairId, Posting)>() + 1;
         let heap: usize = self.postings.values().map(Posting::heap_bytes).sum();
@@ -225,7 +226,7 @@ impl TenantIndex {
     }
 }
 
-/// Whether a matcher names the values that it needs or refuses.
+/// Whether a matcher lists the values that it requires or excludes.
 fn is_known(matcher: &Matcher) -> bool {
     matcher.op() == MatchOp::NotEqual && matcher.matches_empty()
         || !matcher.matches_empty() && matcher.literal_values().is_some()

@@ -1,4 +1,4 @@
-//! Tests of the index: postings equal a scan, and memory goes back.
+//! Tests of the head index: postings match a full scan, and removing series frees memory.
 
 use super::*;
 use proptest::prelude::*;
@@ -40,7 +40,7 @@ proptest! {
     #[test]
     fn postings_equal_a_scan(
         sets in proptest::collection::vec(label_set(), 0..12),
-        // Above the number of series that are looked at one by one.
+        // 600 exceeds the number of candidates that are checked individually.
         many in prop_oneof![3 => Just(1_usize), 1 => Just(600)],
         gone in proptest::collection::btree_set(0..12_u32, 0..6),
         more in proptest::collection::vec(label_set(), 0..4),

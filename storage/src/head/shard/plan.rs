@@ -1,4 +1,4 @@
-//! Plans an append: which series and samples of a batch are new, and which are refused.
+//! Plans an append: determines which series of a batch are new and which are rejected.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,8 @@ use crate::head::room::{Room, Unstored};
 use crate::wal::Plan;
 
 impl Head {
-    /// Decides which parts of the batch to store, and sums up the hashes of their samples. Changes nothing.
+    /// Decides which parts of the batch to store, and sums the hashes of their samples. Does not modify the
+    /// head.
     pub(super) fn plan<'a>(
         &self,
         batch: &'a ShardBatch,

@@ -1,4 +1,5 @@
-//! Samples that go while a few of them stay, and series that are kept for different times.
+//! Tests of retention: raw samples that expire while downsampled data stays, and series with different
+//! retention policies.
 
 use std::path::Path;
 use std::time::Duration;
@@ -44,7 +45,7 @@ fn tenant() -> TenantId {
     TenantId::new("demo").expect("valid")
 }
 
-/// A counter with a sample each minute of some days.
+/// Appends a counter with one sample per minute.
 fn append(engine: &Engine, job: &str, minutes: std::ops::Range<i64>) {
     let mut batch = ShardBatch::new(tenant(), SHARD);
     let labels = Labels::from_pairs([("__name__", "c_total"), ("job", job)]).expect("valid");
@@ -66,7 +67,8 @@ fn select(engine: &Engine, windows: Option<Windows>) -> Vec<SeriesColumns> {
     series
 }
 
-/// How many samples are there, how many are known to have been, and whether that is all that windows of 5 minutes need.
+/// Returns per series the number of stored samples, the number that they represent, and whether they suffice
+/// for 5-minute windows.
 fn read(engine: &Engine, first_ms: i64, step_ms: i64) -> Vec<(usize, usize, bool)> {
     let figure = Some(Figure::Lost);
     let windows =
@@ -113,7 +115,7 @@ fn samples_go_and_a_few_of_them_stay() {
         past::verify(engine.store());
     };
     check(&engine, 2, 30 * MINUTE, 150..250);
-    // Whoever asks for five minutes between two kept samples learns that there were others.
+    // A query for five minutes between two retained samples learns that samples were omitted.
     let (start, end) = (TimestampMs(7 * HOUR + 12 * MINUTE), TimestampMs(7 * HOUR + 17 * MINUTE));
     let windows = Windows { first_ms: end.0, last_ms: end.0, step_ms: 0, range_ms: 0, figure: None };
     for (windows, series) in [(Some(windows), 2), (None, 0)] {
@@ -121,7 +123,7 @@ fn samples_go_and_a_few_of_them_stay() {
         let found = engine.select(SHARD, &selection, 100).expect("selected");
         assert!(found.len() == series && found.iter().all(|series| !series.resolutions().is_empty()));
     }
-    // What comes of that day now is too old.
+    // New samples for that day are too old now.
     append(&engine, "a", 60..62);
     append(&engine, "a", 3 * 24 * 60..3 * 24 * 60 + 1);
     assert_eq!(read(&engine, 6 * HOUR, 30 * MINUTE)[0].1, all + 1);
@@ -212,7 +214,7 @@ fn deleted_samples_leave_what_is_kept_of_them() {
         engine.delete_series(&selection).expect("deleted")
     };
     assert_eq!((delete("a", i64::MIN, i64::MAX), delete("b", 10 * MINUTE, 50 * MINUTE)), (1, 1));
-    // Where nothing else is left, the half-hours that are concerned go as a whole.
+    // Without raw samples, the affected 30-minute periods are removed as a whole.
     let left = || {
         let series = select(&engine, None);
         let first = series.first().and_then(|series| series.timestamps.first()).map(|time| time / MINUTE);
@@ -235,10 +237,10 @@ fn another_replica_gets_what_is_left() {
         ["a", "b"].iter().for_each(|job| append(&engine, job, day * 24 * 60 + 1..(day + 1) * 24 * 60));
     }
     engine.flush().expect("flushed");
-    // Joined, and the last days are whole.
+    // The tiers are compacted, and the last days still have raw samples.
     engine.maintain(TimestampMs(40 * DAY)).expect("merged");
     let other = open(&dir.path().join("target"), of_all(days(2, 100, 400)));
-    // A few late samples are no reason to do without the rest of their day.
+    // A few late samples must not hide the rest of their day.
     append(&other, "a", 60..62);
     other.flush().expect("flushed");
     let copy = || {
@@ -269,7 +271,7 @@ fn another_replica_gets_what_is_left() {
     past::verify(other.store());
 }
 
-/// What is kept of half-hours goes earlier for some series than for others, and quarter-days are still there.
+/// The 30-minute tier expires earlier for some series than for others, and the six-hour tier remains.
 #[test]
 fn who_has_no_half_hours_any_more_has_quarter_days() {
     let dir = tempfile::tempdir().expect("temporary directory");
@@ -380,7 +382,7 @@ fn five_minutes_are_kept_from_the_day_on_which_they_are_wanted() {
         assert_eq!(known, 3 * 1439, "no day is missing");
         is_exact
     };
-    // Thinned, joined, and too old.
+    // The days are downsampled, then compacted by tier, then expire.
     for (now, exact) in [(10, [false, true]), (40, [false, true]), (90, [false, false])] {
         engine.maintain(TimestampMs(now * DAY)).expect("maintained");
         assert_eq!([0, 1].map(is_exact), exact, "day {now}");

@@ -1,4 +1,4 @@
-//! A flush that dies at any step, fails, or leaves files behind.
+//! Tests of flushes that crash at any step, fail, or leave files behind.
 
 use std::fs;
 use std::ops::Range;
@@ -163,7 +163,7 @@ fn what_a_failed_flush_took_comes_back() {
     let engine = open(dir.path());
     append(&engine, 1, 0..10);
     let before = samples(&engine);
-    // Table files cannot be created in a folder that is gone.
+    // Table files cannot be created in a missing directory.
     fs::remove_dir_all(engine.store().temporary_dir()).expect("removed");
     assert!(matches!(engine.flush(), Err(StorageError::Unavailable { .. })));
     assert_eq!(samples(&engine), before);
@@ -211,7 +211,8 @@ fn long_runs_are_cut_into_chunks_of_bounded_size() {
 fn a_deletion_outlives_a_crash_even_of_what_came_while_a_flush_began() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (live, crashed) = (dir.path().join("live"), dir.path().join("crashed"));
-    // Between the log's rotation and the head: in the flushed segments, and in the log that is kept.
+    // Samples appended between the WAL rotation and freezing the head are both in the flushed segments and in
+    // the remaining WAL.
     let late: Arc<std::sync::OnceLock<Engine>> = Arc::default();
     let hook = {
         let late = Arc::clone(&late);

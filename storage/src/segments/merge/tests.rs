@@ -1,4 +1,4 @@
-//! Merges: canonical bytes, files that are read and go, tombstones that are forgotten, damage.
+//! Tests of compaction: canonical bytes, removal of files and tombstones, and corruption.
 
 mod kept_samples;
 mod retention;
@@ -23,7 +23,7 @@ use crate::{Engine, EngineOptions, Ladder, PerTenant, Retention};
 
 const HOUR: i64 = 3_600_000;
 const FAR: i64 = 1000 * HOUR;
-/// Tables of a merged day: all samples, and what is kept of them.
+/// The number of tables of a compacted day: the raw samples, and one per standard tier.
 const MERGED: usize = 1 + Kind::USUAL.len();
 
 fn open(dir: &Path, retention: Option<Duration>) -> Engine {
@@ -31,13 +31,13 @@ fn open(dir: &Path, retention: Option<Duration>) -> Engine {
 }
 
 fn open_with(dir: &Path, retention: Retention) -> Engine {
-    // These tests say when maintenance runs.
+    // These tests decide when maintenance runs.
     let maintenance_interval = Duration::from_secs(86_400);
     let options = EngineOptions {
         retention,
         maintenance_interval,
         reserve_bytes: 0,
-        // Whoever has no sample leaves memory with the next flush.
+        // A series without new samples is evicted by the next flush.
         series_idle: Duration::ZERO,
         ..EngineOptions::new(dir)
     };
@@ -57,7 +57,7 @@ fn append(engine: &Engine, samples: &[(u32, i64, f64)]) {
         batch.push_series(Fingerprint::of(&tenant(), labels.as_encoded()));
         batch.labels.push((index, labels));
         let timestamp = TimestampMs(*timestamp);
-        // Every fifth series is of native histograms where its values are above 2, and where they are markers.
+        // Every fifth series has native histograms where its values are above 2 or are stale markers.
         if series % 5 == 4 && value.to_bits() > 2_f64.to_bits() {
             let positive = Buckets::from_indexed([(-1, *value), (i32::from(*value > 5.0), 2.0)]);
             batch.push_histogram(
@@ -91,7 +91,7 @@ fn segments(engine: &Engine) -> Arc<Vec<Arc<Segment>>> {
 
 type Pages = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// All rows of `data` but for the numbers of the segments.
+/// All rows of `data`, without the segment numbers.
 fn canonical(engine: &Engine) -> Vec<(Window, Pages)> {
     let pages = |segment: &Arc<Segment>| (segment.key.window, engine.store().rocks.pages(segment.key));
     segments(engine).iter().map(pages).collect()
@@ -131,7 +131,7 @@ proptest! {
             starts.map(|start| engine.digest(ShardId(1), start).expect("digested")).collect::<Vec<_>>()
         };
         let digests_before = digests(&once);
-        // All windows are over, the half day is not.
+        // All windows have ended, but the half day has not.
         often.maintain(noon).expect("merged");
         prop_assert_eq!(canonical(&often), canonical(&once));
         prop_assert_eq!(digests(&often), digests(&once));
@@ -318,13 +318,13 @@ fn a_damaged_window_is_named_and_does_not_stop_the_others() {
         append(&engine, &[(1, t, 1.0), (1, WINDOW_MS + t, 1.0), (1, 2 * WINDOW_MS + t, f64::from(7))]);
         engine.flush().expect("flushed");
     }
-    // RocksDB looks into the file behind a file that it ingests, so damage may keep its predecessor from being
-    // merged too; the first file has none.
+    // RocksDB reads the file after one that it ingests, so corruption may also keep the preceding file from
+    // being compacted; the first file has no predecessor.
     let victim = segments(&engine)[0].key;
     let page = engine.store().rocks.pages(victim).remove(0);
     drop(engine);
     copy_dir(&live, &damaged);
-    // The file with this page: flip a bit of the page's key, which RocksDB's checksum covers.
+    // In the file with this page, flip a bit of the page's key, which RocksDB's checksum covers.
     let prefix = victim.data_prefix();
     let mut flipped = 0;
     for entry in fs::read_dir(damaged.join("rocks")).expect("listed").flatten() {
@@ -360,7 +360,7 @@ fn cleaning_gives_the_space_of_deleted_samples_back_at_once() {
     let samples: Vec<(u32, i64, f64)> = (0..20_000).map(sample).collect();
     append(&engine, &samples);
     append(&engine, &[(60, 1, 1.0)]);
-    // A shard in the same table, of which nothing is deleted.
+    // Add a shard without deletions to the same table.
     let other = TenantId::new("other").expect("valid");
     let mut batch = ShardBatch::new(other.clone(), ShardId(2));
     let labels = Labels::from_pairs([("n", "1")]).expect("valid");
@@ -416,7 +416,7 @@ fn windows_become_half_days_and_days() {
     drop(engine);
     let engine = open(dir.path(), Some(Duration::from_secs(3 * 24 * 3600)));
     assert_eq!(times(&engine), before);
-    // Days go whole, and a range within one is found.
+    // Days expire as a whole, and a range within a day is found.
     engine.maintain(TimestampMs(96 * HOUR - 1)).expect("expired");
     assert_eq!(times(&engine), before[2..]);
     let (start, end) = (TimestampMs(5 * HOUR), TimestampMs(7 * HOUR));
@@ -439,7 +439,7 @@ fn a_little_that_comes_late_waits_and_much_is_merged_at_once() {
         append(&engine, &[(1, late, 2.0)]);
         engine.flush().expect("flushed");
         engine.maintain(TimestampMs(FAR)).expect("merged");
-        // What is late becomes one segment; the day is left alone.
+        // The late samples become one segment; the day is left unchanged.
         assert_eq!((segments(&engine).len(), spans(&engine)[0]), (2, (Span::Day, 0)), "{late}");
     }
     assert_eq!(times(&engine).len(), 1450);
@@ -459,7 +459,7 @@ fn a_little_that_comes_late_waits_and_much_is_merged_at_once() {
     assert_ne!(spans(&engine)[1].1, 0);
 }
 
-/// An engine that calls `then` at the step, once.
+/// Opens an engine that calls `then` once at the failpoint `at`.
 fn open_that(
     dir: &Path,
     at: &'static str,
@@ -485,7 +485,7 @@ fn open_that(
     itself
 }
 
-/// What was appended while a deletion ran is deleted or not, and a start from the log does not change that.
+/// Samples appended during a deletion are either deleted or not, and a WAL replay does not change that.
 #[test]
 fn a_deletion_hides_the_same_before_and_after_a_crash() {
     let steps =

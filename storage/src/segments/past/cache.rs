@@ -1,4 +1,4 @@
-//! Remembered results of matchers, for all shards and days.
+//! Cache of the disk index's matcher results, for all shards and days.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use saturn_model::{Cache, MatchOp};
 
 use crate::segments::day_rows::DayRows;
 
-/// Remembered results of matchers, for all shards and days, bounded by bytes.
+/// Cached matcher results, with a size limit in bytes.
 #[derive(Debug)]
 pub(crate) struct PastCache(pub(super) Mutex<Cache<Question, Arc<RoaringBitmap>>>);
 

@@ -1,8 +1,9 @@
-//! The samples that are kept of each day: they come and go with it, and stand deaths and damage.
+//! Tests of each day's downsampled data: it is created and removed with the day, and survives crashes and
+//! corruption.
 
 use super::*;
 
-/// Numbers of the kept samples' segments.
+/// The numbers of the tier segments.
 fn kept(engine: &Engine) -> Vec<u64> {
     let shard = engine.store().known_shard(ShardId(1)).expect("known");
     shard.kept_segments().iter().map(|kept| kept.segment.key.segment).collect()
@@ -29,7 +30,7 @@ fn kept_samples_come_and_go_with_their_day() {
     };
     let (few, left_out) = read(&engine);
     assert_eq!((few < 250, few + left_out as usize), (true, 24 * 60));
-    // A late sample, in memory, then on disk, then in its day.
+    // A late sample moves from memory to disk, and then into its day.
     append(&engine, &[(1, 5 * HOUR + 7, 1.0)]);
     assert_eq!(read(&engine), (24 * 60 + 1, 0));
     engine.flush().expect("flushed");
@@ -43,7 +44,7 @@ fn kept_samples_come_and_go_with_their_day() {
     assert_eq!((few < 260, few + left_out as usize), (true, 24 * 60 + 2));
     assert!(kept(&engine).iter().all(|number| !first.contains(number)), "they were made anew");
 
-    // Deleted samples are hidden at once, and kept samples of the others are made.
+    // Deleted samples are hidden at once, and the remaining samples are downsampled again.
     let (start, end) = (TimestampMs(0), TimestampMs(2 * HOUR));
     engine.delete_series(&Selection { start, end, ..everything() }).expect("deleted");
     assert_eq!(read(&engine), (22 * 60 + 1, 0));
@@ -58,7 +59,8 @@ fn kept_samples_come_and_go_with_their_day() {
     assert_eq!((kept(&engine), engine.store().rocks.tables()), (vec![], 0));
 }
 
-/// Whoever dies while days are merged or joined goes on after the next start, and ends with the same.
+/// An engine that crashes during a compaction of days or tiers resumes after the next startup, with the same
+/// result.
 #[test]
 fn kept_samples_stand_a_death_at_each_step() {
     let windows = Windows { first_ms: 0, last_ms: 72 * HOUR, step_ms: HOUR, range_ms: 300_000, figure: None };

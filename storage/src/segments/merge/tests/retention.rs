@@ -1,4 +1,4 @@
-//! Retention: what it drops, for which tenant, and where it looks.
+//! Tests of retention: which data it drops, for which tenant, and which shards it checks.
 
 use super::*;
 
@@ -32,7 +32,7 @@ fn retention_drops_whole_windows_and_series_without_samples() {
     past::verify(engine.store());
     assert_eq!(times(&engine), [5 * HOUR]);
     assert_eq!(engine.store().rocks.tables(), 1);
-    // The same series again is a new one, now and after a start.
+    // The same labels now create a new series, both before and after a restart.
     append(&engine, &[(1, 5 * HOUR, 3.0)]);
     drop(engine);
     let engine = open(dir.path(), None);
@@ -76,13 +76,13 @@ fn tenants_keep_their_own_time() {
     drop(engine);
     let engine = open_with(dir.path(), retention.clone());
     assert_eq!(kept(&engine), [vec![1, 3, 5], vec![5], vec![1, 3, 5]]);
-    // The merges of that round left the hidden samples out, and the tombstones went with them.
+    // The compactions of that round dropped the hidden samples, and the tombstones with them.
     assert_eq!(engine.store().rocks.load_meta().expect("read").tombstones, []);
     engine.maintain(TimestampMs(12 * HOUR)).expect("expired");
     assert_eq!(kept(&engine), [vec![5], vec![], vec![1, 3, 5]]);
     engine.maintain(TimestampMs(20 * HOUR)).expect("expired");
     assert_eq!(kept(&engine), [vec![], vec![], vec![1, 3, 5]]);
-    // Without the tenant that keeps everything, all windows go as files.
+    // Without the tenant with unlimited retention, all windows are removed as whole files.
     let retention = Retention { default: hours(8), ..Retention::default() };
     engine.set_tenants(retention, PerTenant::default(), PerTenant::default());
     engine.maintain(TimestampMs(20 * HOUR)).expect("expired");
