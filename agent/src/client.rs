@@ -1,4 +1,5 @@
-//! Requests with the credentials of one `http_config`. Files with secrets and certificates take effect when they change.
+//! HTTP client that applies the credentials and TLS settings of one `http_config`. Changes to secret and
+//! certificate files take effect without a restart.
 
 mod tls;
 
@@ -15,18 +16,19 @@ use serde_json::Value;
 use crate::config::http::{Http, OAuth2};
 use crate::config::units::Address;
 
-/// Of a request that has no other.
+/// Default request timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-/// Of any answer: no server may kill the agent.
+/// Maximum size of a response body, so that no server can exhaust the agent's memory.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
 
+/// Returns the trimmed content of `file` if it is set, and otherwise the inline value.
 pub(crate) fn text_or_file(text: &Option<String>, file: &Option<PathBuf>) -> anyhow::Result<Option<String>> {
     let Some(file) = file else { return Ok(text.clone()) };
     let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     Ok(Some(text.trim().to_owned()))
 }
 
-/// A text, a number or a truth value as it is written; nothing for all else.
+/// Formats a JSON string, number or boolean as a plain string. Other values give an empty string.
 pub(crate) fn text_of(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -35,17 +37,17 @@ pub(crate) fn text_of(value: &Value) -> String {
     }
 }
 
-/// Empty if there is none.
+/// Returns a header's value, or an empty string if it is absent.
 pub(crate) fn header<'a>(headers: &'a http::HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-/// Why a request failed, without the layers above that and without its address.
+/// Reduces a request error to its root cause, without the URL.
 pub(crate) fn cause(error: reqwest::Error) -> anyhow::Error {
     anyhow!("{}", anyhow::Error::from(error.without_url()).root_cause())
 }
 
-/// Sends a request whose answer must be a 200.
+/// Sends a request, and fails unless the status is 200.
 pub(crate) async fn send(request: RequestBuilder) -> anyhow::Result<Response> {
     let response = request.send().await.map_err(cause)?;
     ensure!(response.status() == 200, "server returned HTTP status {}", response.status());
@@ -65,19 +67,19 @@ pub(crate) async fn json<T: DeserializeOwned>(mut response: Response) -> anyhow:
     serde_json::from_slice(&body(&mut response).await?).context("invalid answer")
 }
 
-/// The beginning of an answer that says what is wrong, on one line.
+/// Formats the status and the start of an error response on one line.
 pub(crate) async fn complaint(mut response: Response) -> String {
     let chunk = response.chunk().await.ok().flatten().unwrap_or_default();
     format!("{}: {:.400}", response.status(), String::from_utf8_lossy(&chunk).trim().replace('\n', " "))
 }
 
-/// See the module's description.
+/// An HTTP client for one `http_config`, optionally connected through a Unix socket.
 pub(crate) struct Client {
     http: Http,
     socket: Option<PathBuf>,
-    /// With the times at which the files of its certificates were changed.
+    /// The cached client, with the modification times of its certificate files.
     built: RefCell<Option<(reqwest::Client, [Option<SystemTime>; 3])>>,
-    /// Of OAuth 2, and until when it is used.
+    /// The cached OAuth 2.0 token and the time at which it is renewed.
     token: tokio::sync::Mutex<Option<(String, Instant)>>,
 }
 
@@ -156,7 +158,7 @@ impl Client {
         })
     }
 
-    /// The grant of client credentials (RFC 6749, 4.4).
+    /// Returns the cached token, or fetches one with the client credentials grant (RFC 6749, section 4.4).
     async fn token(&self, provider: &OAuth2) -> anyhow::Result<String> {
         let mut known = self.token.lock().await;
         if let Some((token, _)) = known.as_ref().filter(|(_, until)| Instant::now() < *until) {

@@ -1,4 +1,4 @@
-//! The time of samples, and when the next round is due.
+//! Wall-clock time for samples, and the schedule of collections.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,12 +14,12 @@ pub(crate) fn now_ms() -> i64 {
     unix_ms(SystemTime::now())
 }
 
-/// The id of a source, or a rank. It is the same on all hosts and in all versions.
+/// A hash for source ids and rendezvous ranks. It is stable across hosts and versions.
 pub(crate) fn hash(parts: &[&str]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(parts.join("\0").as_bytes())
 }
 
-/// Ticks that keep their place within the interval over restarts, and follow the wall clock when it jumps.
+/// A periodic timer that keeps its phase across restarts, and follows the wall clock when it jumps.
 pub(crate) struct Schedule {
     pub(crate) interval: Duration,
     phase: u64,
@@ -33,7 +33,8 @@ impl Schedule {
 
     pub(crate) fn next_after(&self, now_ms: i64) -> i64 {
         let interval_ms = ms(self.interval);
-        // A round that took its whole interval, such as a scrape that timed out, does not cost the next one.
+        // A collection that took its whole interval, such as a scrape that timed out, does not skip the next
+        // one.
         if (interval_ms..=interval_ms + interval_ms / 2).contains(&(now_ms - self.last_ms)) {
             return self.last_ms + interval_ms;
         }
@@ -42,7 +43,8 @@ impl Schedule {
         if next_ms == self.last_ms { next_ms + interval_ms } else { next_ms }
     }
 
-    /// Waits for the next tick. Its time is the planned one if that is nearly true: regular steps take less space in the store.
+    /// Waits for the next tick and returns its timestamp. The planned time is returned if the actual time is
+    /// close to it, because regular timestamps compress better.
     pub(crate) async fn tick(&mut self) -> i64 {
         let began_ms = now_ms();
         let planned_ms = self.next_after(began_ms);

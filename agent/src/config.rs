@@ -1,4 +1,5 @@
-//! The configuration: a `prometheus.yml` with one more section. Unknown keys are errors; those that only a server needs are warnings.
+//! The agent's configuration: a `prometheus.yml` with an additional `agent` section. Unknown keys are errors,
+//! and keys that only a Prometheus server uses cause warnings.
 
 pub(crate) mod agent;
 pub(crate) mod discovery;
@@ -38,7 +39,7 @@ pub(crate) struct Config {
     otlp: Option<IgnoredAny>,
 }
 
-/// A receiver that need not be Saturn.
+/// A `remote_write` entry. The destination does not have to be Saturn.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RemoteWrite {
@@ -66,7 +67,7 @@ impl RemoteWrite {
     }
 }
 
-/// Reads YAML. An error names the line and does not quote it: it may hold a secret.
+/// Parses YAML. Errors name the line but do not quote it, because it may contain a secret.
 pub(crate) fn parse<T: DeserializeOwned + Default>(text: &str) -> anyhow::Result<T> {
     if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
         return Ok(T::default());
@@ -78,7 +79,8 @@ fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// A file with `${NAME}` replaced for each variable of the environment, and for `HOSTNAME`. Others stay: relabel rules name their groups so.
+/// Reads a file and substitutes `${NAME}` for `HOSTNAME` and for each environment variable without lowercase
+/// letters. Other references are kept, because relabel rules use the same syntax for capture groups.
 pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
     let variables =
@@ -89,7 +91,7 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
     Ok(variables.fold(text, |text, (name, value)| text.replace(&format!("${{{name}}}"), &value)))
 }
 
-/// Whoever can change this file can run programs as the agent.
+/// Fails if other users can modify the file, because that would let them run programs as the agent.
 pub(crate) fn ensure_trusted(path: &Path) -> anyhow::Result<()> {
     let file = std::fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(
@@ -101,10 +103,12 @@ pub(crate) fn ensure_trusted(path: &Path) -> anyhow::Result<()> {
 }
 
 impl Config {
-    /// Of the local text and, if there is one, the cluster's.
+    /// Builds the configuration from the local file's text and, optionally, a remote configuration from the
+    /// cluster.
     pub(crate) fn new(local: &str, remote: Option<&str>) -> anyhow::Result<Self> {
         let mut config: Self = parse(local)?;
-        // A file of Prometheus does what it did there. It may well scrape a node_exporter.
+        // A plain Prometheus file behaves as it did in Prometheus. Host metrics are off, because it may
+        // already scrape a node_exporter.
         if !config.remote_write.is_empty()
             && !parse::<BTreeMap<String, IgnoredAny>>(local)?.contains_key("agent")
         {
@@ -186,7 +190,7 @@ impl Config {
         Ok(())
     }
 
-    /// Of the host's rounds.
+    /// The collection interval for host metrics.
     pub(crate) fn interval(&self) -> Duration {
         self.agent.interval.unwrap_or(Time::seconds(15)).0
     }

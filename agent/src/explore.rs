@@ -1,4 +1,5 @@
-//! Commands that help to write a configuration: what there is to scrape, and what the rules make of it.
+//! Read-only commands that help to write a configuration: they find scrape targets and show the effect of
+//! relabel rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -49,7 +50,7 @@ pub(crate) async fn targets(job: &Job) -> anyhow::Result<Vec<Value>> {
     Ok(all.iter().map(|(target, labels)| json!({"url": target.address.to_string(), "discovered": map(labels), "labels": map(&target.labels)})).collect())
 }
 
-/// What each rule does to some labels.
+/// Describes the effect of each relabel rule on a label set.
 pub(crate) fn explain(rules: &[Rule], mut labels: LabelMap<'_>) -> String {
     let mut text = format!("{}\n", labels_of(&labels));
     for (number, rule) in (1..).zip(rules.chunks(1)) {
@@ -81,11 +82,12 @@ pub(crate) async fn explain_targets(job: &Job) -> String {
         .collect()
 }
 
-/// The address at which a socket of `/proc/net/tcp` can be reached, and the name of its inode.
+/// Parses a line of `/proc/net/tcp`. For a listening socket, returns an address that reaches it and the name
+/// of its inode.
 fn listener(line: &str) -> Option<(SocketAddr, String)> {
     let [_, local, _, LISTENING, _, _, _, _, _, inode, ..] = words(line)[..] else { return None };
     let (host, port) = local.split_once(':')?;
-    // In words of 32 bits, each in the byte order of this machine.
+    // The address consists of 32-bit words in native byte order.
     let bytes: Vec<u8> = (0..host.len())
         .step_by(8)
         .filter_map(|at| u32::from_str_radix(host.get(at..at + 8)?, 16).ok())
@@ -108,7 +110,7 @@ async fn has_metrics(client: &Client, address: SocketAddr) -> anyhow::Result<boo
     Ok(!page.values.is_empty())
 }
 
-/// A job for each program on this host that answers `/metrics`.
+/// Generates a scrape job for each local program that serves `/metrics`.
 pub(crate) async fn local_jobs(roots: &Roots, instance: &str) -> String {
     let sockets =
         ["proc/net/tcp", "proc/net/tcp6"].map(|path| roots.read(path).unwrap_or_default()).join("\n");
@@ -144,7 +146,7 @@ pub(crate) async fn local_jobs(roots: &Roots, instance: &str) -> String {
     for (name, addresses) in jobs {
         let _ = writeln!(text, "  - job_name: {}\n    static_configs:", json!(name));
         for address in addresses {
-            // All hosts have the same loopback address.
+            // Set `instance` explicitly, because all hosts have the same loopback address.
             let _ = writeln!(
                 text,
                 "      - targets: [\"{address}\"]\n        labels: {{instance: \"{instance}:{}\"}}",

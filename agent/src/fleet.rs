@@ -1,4 +1,5 @@
-//! The heartbeat: the agent says how it is, and hears the cluster's time and which remote configuration it is to run.
+//! Heartbeats to the cluster. The agent reports its status, and receives the cluster's time and the remote
+//! configuration to run.
 
 pub(crate) mod probation;
 
@@ -17,9 +18,9 @@ use crate::sources::host::system;
 use probation::Remote;
 
 const INTERVAL: Duration = Duration::from_mins(1);
-/// While there is news, or may be, heartbeats come so many times as often.
+/// The factor by which heartbeats are more frequent while there may be changes to report.
 const HURRY: u32 = 6;
-/// An answer that took longer says too little about the cluster's clock.
+/// Maximum round-trip time for a response to be used in estimating the clock offset.
 const ROUND_TRIP_MS_MAX: i64 = 1000;
 
 async fn send(outlet: &Outlet, heartbeat: &Heartbeat) -> anyhow::Result<HeartbeatAnswer> {
@@ -28,7 +29,7 @@ async fn send(outlet: &Outlet, heartbeat: &Heartbeat) -> anyhow::Result<Heartbea
     HeartbeatAnswer::deserialize(&answer["data"]).context("invalid answer")
 }
 
-/// Takes the host out of the inventory.
+/// Removes the host from the inventory.
 pub(crate) async fn retire(outlet: &Outlet) -> anyhow::Result<()> {
     send(
         outlet,
@@ -44,14 +45,15 @@ fn update(heartbeat: &mut Heartbeat, outlet: &Outlet, remote: &Remote) {
     heartbeat.waiting_samples =
         spools().filter(|spool| spool.has_backlog()).map(|spool| spool.books.waiting).sum();
     heartbeat.spool_bytes = spools().map(|spool| spool.bytes() as u64).sum();
-    // If this one arrives, that problem is over.
+    // Omit heartbeat problems, because they are over if this heartbeat arrives.
     let problems = outlet.health.problems().into_iter().filter(|problem| !problem.starts_with("heartbeat"));
     heartbeat.problems = problems.take(3).map(|problem| format!("{problem:.300}")).collect();
     heartbeat.running = remote.current().map(|current| current.id.clone());
     (heartbeat.is_on_probation, heartbeat.refused) = (remote.is_on_probation(), remote.refused.clone());
 }
 
-/// Sends heartbeats until the agent is to run another configuration. `local` is the text of its file.
+/// Sends heartbeats until the agent has to switch to another configuration. `local` is the text of the local
+/// file.
 pub(crate) async fn follow(outlet: &Outlet, roots: &Roots, remote: &mut Remote, local: &str) {
     let settings = &outlet.config.agent;
     if outlet.cluster().is_none() && !remote.is_on_probation() {
@@ -79,7 +81,7 @@ pub(crate) async fn follow(outlet: &Outlet, roots: &Roots, remote: &mut Remote, 
         update(&mut heartbeat, outlet, remote);
         let (sent_ms, told_offset_ms) = (now_ms(), heartbeat.clock_offset_ms);
         let answer = outlet.health.note("heartbeat", send(outlet, &heartbeat).await);
-        // One that is lost must not make the host look silent.
+        // Retry soon, so that one lost heartbeat does not make the host appear silent.
         failures = if answer.is_some() { 0 } else { failures + 1 };
         pause = if failures <= 2 { interval / HURRY } else { interval };
         let Some(answer) = answer else { continue };

@@ -1,25 +1,27 @@
-//! What is wrong at the moment, and what the agent counts. A problem is logged when it begins and when it ends, not with each round.
+//! Tracks the agent's current problems and internal metrics. A problem is logged when it starts and when it
+//! ends, not at every collection.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-/// A problem whose text keeps changing is logged so often.
+/// Minimum interval between log lines for a problem whose message keeps changing.
 const LOG_EVERY: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(crate) struct Health {
-    /// By their subjects, with when they were logged.
+    /// The current problems by subject, each with the time at which it was last logged.
     problems: RefCell<BTreeMap<String, (String, Instant)>>,
-    /// By the id of each target: the place of its job, and whether its last scrape succeeded.
+    /// For each target id, the index of its job and whether its last scrape succeeded.
     pub(crate) targets: RefCell<HashMap<u64, (usize, bool)>>,
-    /// By their names without `saturn_agent_`.
+    /// The internal metrics, by name without the `saturn_agent_` prefix.
     pub(crate) figures: RefCell<BTreeMap<&'static str, f64>>,
 }
 
 impl Health {
-    /// Notes how something went, and passes its result on.
+    /// Records an error as a problem of `subject`, or clears the problem on success. Returns the success
+    /// value.
     pub(crate) fn note<T>(&self, subject: &str, outcome: Result<T, impl Display>) -> Option<T> {
         match &outcome {
             Err(error) => self.complain(subject, error),
@@ -40,7 +42,7 @@ impl Health {
         }
     }
 
-    /// Whether it had a problem.
+    /// Clears the problem of `subject`. Returns whether there was one.
     pub(crate) fn forget(&self, subject: &str) -> bool {
         self.problems.borrow_mut().remove(subject).is_some()
     }
@@ -57,7 +59,7 @@ impl Health {
         self.figures.borrow_mut().insert(name, value);
     }
 
-    /// How many targets are up, and how many are down.
+    /// The numbers of targets that are up and down.
     pub(crate) fn up_and_down(&self) -> (usize, usize) {
         let targets = self.targets.borrow();
         let up = targets.values().filter(|(_, is_up)| *is_up).count();

@@ -1,6 +1,7 @@
-//! The agent from its start to its end.
+//! The agent's lifecycle: startup, configuration reloads and shutdown.
 //!
-//! A restart loses nothing, so a new configuration is simply one without a new process: all tasks end, and all begin again.
+//! A restart loses no data, so a configuration change is implemented as a restart within the process: all
+//! tasks end and start again.
 
 use std::cell::RefCell;
 use std::fs::{DirBuilder, File};
@@ -31,14 +32,15 @@ use crate::sources::scrape::group::MEMBER_PATH;
 use crate::sources::{pushed, scrape, scripts};
 use crate::{fleet, status};
 
-/// So long the live lanes may try before the agent stops. The rest is in the spool.
+/// How long the live queues may keep sending before the agent stops. Unsent samples stay in the spool.
 const FLUSH_FOR: Duration = Duration::from_secs(2);
 
 pub(crate) fn status_socket(config: &Config) -> PathBuf {
     config.agent.spool.path.join("status")
 }
 
-/// Two agents with one spool would destroy it. `None`: the disk is of no use, and the spool says so.
+/// Locks the spool directory, because two agents sharing it would corrupt it. Returns `None` if the directory
+/// is unusable, which the spool reports itself.
 fn lock(folder: &Path) -> anyhow::Result<Option<File>> {
     let Ok(file) =
         DirBuilder::new().recursive(true).mode(0o700).create(folder).and_then(|()| File::open(folder))
@@ -52,12 +54,13 @@ fn lock(folder: &Path) -> anyhow::Result<Option<File>> {
 
 enum Next {
     Stop,
-    /// With this text of the local file.
+    /// Reload with this text of the local file.
     Reload(String),
     FollowRemote,
 }
 
-/// Runs until SIGTERM or SIGINT. `read` gives the checked text of the local file, again at each SIGHUP.
+/// Runs the agent until SIGTERM or SIGINT. `read` returns the validated local configuration, and is called
+/// again on each SIGHUP.
 pub(crate) async fn run(
     read: impl Fn() -> anyhow::Result<(String, Config)>,
     roots: &Roots,
@@ -99,7 +102,8 @@ pub(crate) async fn run(
             Ok(Next::Stop) => break,
             Ok(Next::Reload(text)) => former = Some(std::mem::replace(&mut local, text)),
             Ok(Next::FollowRemote) => {}
-            // A port that is taken is not the fault of the remote configuration.
+            // Roll back only if the remote configuration is invalid. It is not to blame for a port that is in
+            // use.
             Err(error)
                 if remote
                     .current()
@@ -121,7 +125,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Starts everything that a configuration asks for.
+/// Starts all components of a configuration.
 async fn start(config: Config, roots: &Roots) -> anyhow::Result<Rc<Outlet>> {
     let (outlet, latest) = (Outlet::start(Rc::new(config))?, Rc::<RefCell<Vec<Round>>>::default());
     if let Some(address) = outlet.config.agent.listen {
@@ -140,7 +144,7 @@ async fn start(config: Config, roots: &Roots) -> anyhow::Result<Rc<Outlet>> {
     Ok(outlet)
 }
 
-/// The rounds of the host and of the agent itself.
+/// Collects the metrics of the host and of the agent itself at each interval.
 async fn collect(mut host: Host, outlet: Rc<Outlet>, latest: Rc<RefCell<Vec<Round>>>) {
     let Outlet { config, health, pool, .. } = &*outlet;
     let instance = &config.agent.instance;
@@ -181,7 +185,7 @@ fn page(request: &Request, outlet: &Outlet, latest: &[Round]) -> server::Respons
     }
 }
 
-/// For `saturn-agent status`, which needs no port.
+/// Serves the status on a Unix socket, so that `saturn-agent status` needs no port.
 async fn tell_status(outlet: Rc<Outlet>) {
     let path = status_socket(&outlet.config);
     let _ = std::fs::remove_file(&path);
@@ -199,7 +203,8 @@ async fn tell_status(outlet: Rc<Outlet>) {
     }
 }
 
-/// Ends the series of what was there before this start and has not come back. In a group another agent may have it by now.
+/// Ends the series of sources from before this start that have not reappeared. In an agent group, they get no
+/// stale markers, because another agent may have taken them over.
 async fn end_vanished_sources(outlet: Rc<Outlet>) {
     let (config, settings) = (&outlet.config, &outlet.config.agent);
     let intervals = config
@@ -216,7 +221,7 @@ async fn end_vanished_sources(outlet: Rc<Outlet>) {
     }
 }
 
-/// Before a host is taken away: delivers its backlog, ends all of its series, and takes it out of the inventory.
+/// Decommissions a host: delivers its backlog, ends all its series, and removes it from the inventory.
 pub(crate) async fn retire(config: Config) -> anyhow::Result<()> {
     let _lock = lock(&config.agent.spool.path)?;
     let outlet = Outlet::start(Rc::new(config))?;

@@ -1,9 +1,11 @@
-//! `saturn-agent`: the light process on every monitored host. One thread; others only for calls that can hang.
+//! `saturn-agent`, the lightweight collector that runs on every monitored host. It uses one thread, plus
+//! extra threads only for calls that can block.
 //!
-//! * `sources.rs` make rounds. Most do it by way of a `page.rs`.
-//! * `outlet.rs` takes all rounds into a `spool.rs` for each receiver, and sends them from there.
-//! * `life.rs` starts and stops all that, by `config.rs`. `fleet.rs` sends heartbeats and tries remote configurations.
-//! * `health.rs` collects what is wrong, and `status.rs` tells it. `explore.rs` has the commands that only look.
+//! - `sources.rs` produces collections, mostly by way of `exposition.rs`.
+//! - `output.rs` writes every collection to a spool (`spool.rs`) for each receiver, and sends it from there.
+//! - `lifecycle.rs` starts and stops these components according to `config.rs`. `fleet.rs` sends heartbeats
+//!   and tries out remote configurations.
+//! - `health.rs` tracks problems, and `status.rs` reports them. `inspect.rs` has the read-only commands.
 
 mod client;
 mod clock;
@@ -107,7 +109,7 @@ impl Cli {
         Ok((text, config))
     }
 
-    /// Returns what to print.
+    /// Runs a subcommand and returns its output.
     async fn execute(&self, command: &Command) -> anyhow::Result<String> {
         let (mut config, mut text) = (self.read()?.1, String::new());
         match command {
@@ -164,7 +166,7 @@ impl Cli {
         tracing::subscriber::set_global_default(tracing_subscriber::registry().with(self.level).with(logs))?;
         let usual = Some(Path::new(USUAL_FILE)).filter(|file| file.exists() && self.endpoint.is_empty());
         self.file = self.file.as_deref().or(usual).map(std::path::absolute).transpose()?;
-        // As in Prometheus, paths in the configuration begin at its folder.
+        // As in Prometheus, paths in the configuration are relative to its directory.
         if let Some(folder) = self.file.as_ref().and_then(|file| file.parent()) {
             std::env::set_current_dir(folder)
                 .with_context(|| format!("cannot enter {}", folder.display()))?;
@@ -172,7 +174,7 @@ impl Cli {
         if self.end_with_parent {
             rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))?;
         }
-        // Each target keeps a connection.
+        // Raise the limit on open files, because each target keeps a connection open.
         let files = rustix::process::getrlimit(Resource::Nofile);
         let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
         let runtime =
@@ -181,7 +183,7 @@ impl Cli {
             Some(command) => runtime.block_on(self.execute(command)),
             None => runtime.block_on(life::run(|| self.read(), &self.roots)).map(|()| String::new()),
         };
-        // A lookup of a name may hang.
+        // Do not wait for blocking tasks, because a DNS lookup may hang.
         runtime.shutdown_background();
         let text = text?;
         let _ = std::io::stdout().write_all(text.as_bytes());
@@ -191,7 +193,7 @@ impl Cli {
 }
 
 fn main() -> ExitCode {
-    // An agent with a dead task must not look alive.
+    // Abort on any panic, so that an agent with a dead task does not appear healthy.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);

@@ -1,5 +1,6 @@
-//! Where all rounds go: through the rules of aggregation (`aggregates.rs`) to each receiver (`receiver.rs`), into its spool, and by its
-//! lanes (`lanes.rs`) to an endpoint (`endpoint.rs`).
+//! The output pipeline. Every collection passes through the aggregation rules (`aggregator.rs`) to each
+//! receiver (`receiver.rs`). There it is written to the spool and sent by the queues (`queues.rs`) to an
+//! endpoint (`endpoint.rs`).
 
 mod aggregate;
 mod aggregates;
@@ -24,19 +25,19 @@ pub(crate) use endpoint::Lane;
 use lanes::{Lanes, Pace};
 use receiver::Receiver;
 
-/// What every source needs. It lives as long as its configuration.
+/// The output pipeline and the shared state that all sources use. It lives as long as one configuration.
 pub(crate) struct Outlet {
     pub(crate) config: Rc<Config>,
     pub(crate) health: Rc<Health>,
     pub(crate) pool: Pool,
     pub(crate) receivers: Vec<Receiver>,
     aggregates: RefCell<Aggregates>,
-    /// How many series each source has.
+    /// The number of series of each source.
     series: RefCell<std::collections::HashMap<u64, usize>>,
 }
 
 impl Outlet {
-    /// Opens the spools and starts their lanes.
+    /// Opens the spools and starts their queues.
     pub(crate) fn start(config: Rc<Config>) -> anyhow::Result<Rc<Self>> {
         let health = Rc::default();
         let entries = config
@@ -74,7 +75,7 @@ impl Outlet {
         tokio::task::spawn_local(task(Rc::clone(self))).abort_handle()
     }
 
-    /// The way to `agent.endpoints`.
+    /// The send queues for `agent.endpoints`, if any are configured.
     pub(crate) fn cluster(&self) -> Option<&Lanes> {
         self.receivers.iter().find(|receiver| receiver.entry.is_none()).map(|receiver| &receiver.lanes)
     }
@@ -83,6 +84,7 @@ impl Outlet {
         self.series.borrow().values().sum()
     }
 
+    /// Submits a regular collection to the live queues.
     pub(crate) fn take(&self, round: Round) {
         self.series.borrow_mut().insert(round.source, round.values.len());
         self.take_into(round, Lane::Live);
@@ -94,7 +96,7 @@ impl Outlet {
         self.receivers.iter().for_each(|receiver| receiver.take(&round, lane, &self.pool));
     }
 
-    /// A source is gone, and its series with it.
+    /// Removes a source and writes stale markers for its series.
     pub(crate) fn end(&self, source: u64, time_ms: i64) {
         self.receivers
             .iter()
@@ -102,19 +104,19 @@ impl Outlet {
         self.hand_over(source);
     }
 
-    /// A source is gone, and another one goes on with its series.
+    /// Removes a source without stale markers, because another agent continues its series.
     pub(crate) fn hand_over(&self, source: u64) {
         self.series.borrow_mut().remove(&source);
         self.aggregates.borrow_mut().forget(source);
         self.receivers.iter().for_each(|receiver| receiver.forget(source));
     }
 
-    /// The sources of earlier runs that have had no round in this one.
+    /// The sources from earlier runs that have produced no collection in this run.
     pub(crate) fn unclaimed(&self) -> Vec<u64> {
         self.receivers.iter().flat_map(|receiver| receiver.lanes.spool.borrow().unclaimed()).collect()
     }
 
-    /// Closes each window of a rule a fifth of its length after its end.
+    /// Closes each window of an aggregation rule, with a delay of one fifth of its length.
     async fn close_windows(&self, rule: usize) {
         let interval = self.config.agent.aggregate[rule].interval.0;
         let mut schedule = Schedule::new(interval, 0);
@@ -130,7 +132,7 @@ impl Outlet {
         }
     }
 
-    /// Returns when the live lanes have tried all fresh rounds.
+    /// Waits until the live queues have attempted all fresh collections.
     pub(crate) async fn flush(&self) {
         join_all(self.receivers.iter().map(|receiver| receiver.lanes.flush())).await;
     }

@@ -1,8 +1,9 @@
-//! What a target or a collector says at one time, split into its shape and its values.
+//! An exposition: the output of a target or collector at one time, split into its shape and its values.
 //!
-//! The shape is the text of all series and of their metadata. It rarely changes, so a round only hashes it. Labels are parsed, checked and
-//! relabelled when the hash is new (`series.rs`), and `layout.rs` remembers what came of that. `text.rs` and `protobuf.rs` read what targets
-//! send; collectors write pages directly (`feed.rs`).
+//! The shape is the text of all series and their metadata. It rarely changes, so a collection only hashes it.
+//! Labels are parsed, validated and relabelled only when the hash changes (`series.rs`), and `layout.rs`
+//! caches the result. `text.rs` and `protobuf.rs` parse the responses of targets. Collectors write
+//! expositions directly (`local_source.rs`).
 
 pub(crate) mod feed;
 pub(crate) mod layout;
@@ -17,35 +18,35 @@ use anyhow::{anyhow, bail};
 use saturn_proto::rounds::Detail;
 use saturn_proto::senders::Syntax;
 
-/// Ends each line of a shape. UTF-8 does not have this byte.
+/// Terminates each line of a shape. This byte never occurs in UTF-8.
 const END: u8 = 0xff;
-/// Begins the line of a series with a time of its own.
+/// Marks the line of a series that has an explicit timestamp.
 const TIMED: u8 = b'@';
-/// The time of an exemplar that names none.
+/// Placeholder timestamp for an exemplar that has none.
 const NO_TIME: i64 = i64::MIN;
 
-/// How a page is read.
+/// Options for parsing an exposition.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Reading {
     pub(crate) takes_native: bool,
     pub(crate) keeps_classic: bool,
     pub(crate) converts_classic: bool,
     pub(crate) takes_start_times: bool,
-    /// Reading ends once the page has more.
+    /// Parsing stops once the exposition has more series than this.
     pub(crate) series_max: Option<usize>,
 }
 
-/// See the module's description.
+/// The series and values of one scrape or collector run, with the series in unparsed form.
 #[derive(Default)]
 pub(crate) struct Page {
     shape: Vec<u8>,
     is_open_metrics: bool,
     pub(crate) values: Vec<f64>,
-    /// By the place of their value, ascending.
+    /// Timestamps, histograms and exemplars, by ascending index of their value.
     pub(crate) details: Vec<(usize, Detail)>,
 }
 
-/// The syntax that a `Content-Type` names. It is never guessed.
+/// Determines the syntax from a `Content-Type`. It is never guessed from the body.
 pub(crate) fn syntax_of(content_type: &str, fallback: Option<Syntax>) -> anyhow::Result<Syntax> {
     let mut parts = content_type.split(';').map(str::trim);
     let problem = match parts.next().unwrap_or_default().to_ascii_lowercase().as_str() {
@@ -62,7 +63,7 @@ pub(crate) fn syntax_of(content_type: &str, fallback: Option<Syntax>) -> anyhow:
 }
 
 impl Page {
-    /// Adds a body. After an error the page has what came before it.
+    /// Parses a body and appends it. After an error, the exposition contains everything before the error.
     pub(crate) fn read(&mut self, body: &[u8], syntax: Syntax, reading: Reading) -> anyhow::Result<()> {
         self.is_open_metrics = syntax == Syntax::OpenMetrics;
         self.shape.reserve(body.len());
@@ -86,13 +87,14 @@ impl Page {
         self.details.clear();
     }
 
-    /// Adds a page without details.
+    /// Appends an exposition that has no details.
     pub(crate) fn append(&mut self, other: &Self) {
         self.shape.extend_from_slice(&other.shape);
         self.values.extend_from_slice(&other.values);
     }
 
-    /// Adds a sample, if there is a value. The name comes in parts, so that a round makes no strings.
+    /// Adds a sample, unless `value` is `None`. The name is given in parts, to avoid allocating a string for
+    /// each sample.
     pub(crate) fn put(&mut self, name: &[&str], labels: &[(&str, &str)], value: impl Into<Option<f64>>) {
         if let Some(value) = value.into() {
             self.put_series(name, labels);
@@ -129,7 +131,7 @@ impl Page {
         self.shape.push(END);
     }
 
-    /// Of the sample that is added next.
+    /// Adds the details of the sample that is added next.
     fn put_detail(&mut self, detail: Detail) {
         self.shape.extend(detail.time_ms.map(|_| TIMED));
         if detail != Detail::default() {
@@ -142,7 +144,7 @@ impl Page {
     }
 }
 
-/// A text with `_` for each character that the name of a label may not have.
+/// Replaces each character that is invalid in a label name with `_`.
 pub(crate) fn sanitized(text: &str) -> String {
     text.replace(|next: char| !next.is_ascii_alphanumeric(), "_")
 }

@@ -1,4 +1,4 @@
-//! The agent's listeners of HTTP, version 1 and 2. All are off until the configuration names them.
+//! The agent's HTTP/1 and HTTP/2 server. No listener is started unless the configuration sets its address.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::task::spawn_local;
 
 const CONNECTIONS_MAX: usize = 10_000;
-/// A connection without a request is closed after so long.
+/// The time after which an idle connection is closed.
 const IDLE_MAX: Duration = Duration::from_mins(10);
 
 pub(crate) type Request = http::Request<hyper::body::Incoming>;
@@ -38,7 +38,7 @@ impl<F: Future + 'static> hyper::rt::Executor<F> for OnThisThread {
     }
 }
 
-/// `key` is where the configuration has the address.
+/// Starts a listener. `key` is the configuration key of the address, for error messages.
 pub(crate) async fn start(
     address: SocketAddr,
     key: &str,

@@ -1,4 +1,5 @@
-//! Where rounds come from: the `host.rs` itself, `scrape.rs` of the targets that `discovery.rs` finds, `scripts.rs`, and what is `pushed.rs` to the agent.
+//! The sources of collections: host metrics (`host.rs`), scrapes (`scrape.rs`) of discovered targets
+//! (`discovery.rs`), scripts (`scripts.rs`) and pushed samples (`push.rs`).
 
 pub(crate) mod discovery;
 pub(crate) mod host;

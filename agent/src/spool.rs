@@ -1,8 +1,10 @@
-//! The rounds of one receiver, on disk from before they are sent until they are acknowledged.
+//! The spool: stores the collections for one receiver on disk, from before they are sent until they are
+//! acknowledged.
 //!
-//! A record is marked in place when it is delivered, so two lanes can deliver in any order. A kill loses nothing. A full spool first thins its
-//! older half and only then drops segments. Without a usable disk it goes on in memory. Invariant: every sample that it took is counted in
-//! [`Books`] exactly once.
+//! A record is marked as delivered in place, so the two queues can deliver in any order. A crash of the
+//! process loses nothing. A full spool first thins its older half, and only then drops segments. Without a
+//! usable disk, it continues in memory. Invariant: every appended sample is counted exactly once in
+//! [`SampleCounters`].
 
 mod dictionaries;
 mod record;
@@ -28,13 +30,13 @@ use record::Record;
 use segment::{Segment, State};
 
 const SEGMENT_BYTES: usize = 1 << 20;
-/// At least every fourth round stays.
+/// Maximum number of times that a segment is thinned, so that at least every fourth collection remains.
 const THINNED_MAX: u32 = 2;
 const MEMORY_BYTES_MAX: usize = 16 << 20;
-/// So often a disk that failed is tried again.
+/// Maximum age of an in-memory segment, which is also the interval at which a failed disk is retried.
 const MEMORY_SEGMENT_MS: i64 = 30_000;
 
-/// What became of all samples: `taken` is the sum of the others.
+/// Counts samples by outcome. `appended` is the sum of the other counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Books {
     pub(crate) taken: u64,
@@ -45,24 +47,25 @@ pub(crate) struct Books {
     pub(crate) waiting: u64,
 }
 
-/// A round that a lane has. It must come back by [`Spool::acknowledge`] or [`Spool::give_back`].
+/// A lease on a collection that a queue is sending. It must be returned through [`Spool::acknowledge`] or
+/// [`Spool::requeue`].
 #[derive(Clone, Copy)]
 pub(crate) struct Ticket {
     segment: u64,
     slot: usize,
 }
 
-/// See the module's description.
+/// A durable buffer of collections, stored as a sequence of segment files.
 pub(crate) struct Spool {
     settings: Settings,
     health: Rc<Health>,
     segments: BTreeMap<u64, Segment>,
-    /// The number of the segment that takes records. It is made with its first one.
+    /// The number of the segment that receives new records. The segment is created with its first record.
     current: u64,
-    /// Of dictionaries, since it began.
+    /// The bytes of dictionaries written since the current segment began.
     current_extra_bytes: usize,
     dictionaries: Dictionaries,
-    /// Segments from this one on may not have reached the disk.
+    /// Segments from this number on may not have been synced to disk.
     first_unsynced: Arc<AtomicU64>,
     pub(crate) books: Books,
 }
@@ -109,29 +112,30 @@ impl Spool {
         self.segments.get(&self.current).is_none_or(|segment| segment.path.is_some())
     }
 
-    /// Whether a lane has rounds.
+    /// Whether any collection is leased to a queue.
     pub(crate) fn is_in_use(&self) -> bool {
         self.segments.values().any(|segment| segment.has(State::Taken))
     }
 
-    /// Whether rounds wait that no lane has.
+    /// Whether any collection is waiting and not leased to a queue.
     pub(crate) fn has_backlog(&self) -> bool {
         self.books.waiting > 0 && self.segments.values().any(|segment| segment.has(State::Waiting))
     }
 
-    /// When the oldest of those was taken.
+    /// The timestamp of the oldest collection in the backlog.
     pub(crate) fn oldest_ms(&mut self) -> Option<i64> {
         let (tickets, rounds) = self.take_oldest(1);
         self.give_back(&tickets);
         rounds.first().map(|round| round.time_ms)
     }
 
-    /// The series of a source's last regular round, in this run or an earlier one, unless they are these.
+    /// The dictionary of a source's last regular collection, from this run or an earlier one. Returns `None`
+    /// if it equals `now`.
     pub(crate) fn series_before(&self, source: u64, now: &Dictionary) -> Option<Arc<Dictionary>> {
         self.dictionaries.get(source, self.dictionaries.latest_id(source).filter(|id| *id != now.id())?)
     }
 
-    /// The sources of earlier runs that have had no round in this one.
+    /// The sources from earlier runs that have produced no collection in this run.
     pub(crate) fn unclaimed(&self) -> Vec<u64> {
         self.dictionaries.unclaimed()
     }
@@ -140,7 +144,8 @@ impl Spool {
         self.dictionaries.forget(source);
     }
 
-    /// `None`: neither the disk nor the memory takes it.
+    /// Appends a collection and leases it to the caller. Returns `None` if it can be stored neither on disk
+    /// nor in memory.
     pub(crate) fn append(&mut self, round: &Round) -> Option<Ticket> {
         if self.segments.get(&self.current).is_some_and(|segment| self.is_complete(segment)) {
             self.begin_segment();
@@ -189,11 +194,11 @@ impl Spool {
             .inspect(|_| _ = self.health.forget("spool"))
     }
 
-    /// Closes the current segment, and makes room for the next.
+    /// Closes the current segment, and frees space for the next.
     fn begin_segment(&mut self) {
         self.segments.entry(self.current).and_modify(Segment::close);
         (self.current, self.current_extra_bytes) = (self.current + 1, 0);
-        // If this fails, so does the next write, which says why.
+        // If this fails, the next write fails too and reports the reason.
         let _ = self.dictionaries.folders().map(std::fs::create_dir_all);
         let oldest_ms = clock::now_ms() - clock::ms(self.settings.max_age.0);
         while self.remove_first(|segment| segment.written_ms < oldest_ms || !segment.has(State::Waiting)) {}
@@ -211,7 +216,7 @@ impl Spool {
         {}
     }
 
-    /// Whether a segment of the older half could be thinned once more.
+    /// Thins one segment in the older half. Returns whether there was one that could still be thinned.
     fn thin(&mut self) -> bool {
         let half = self.segments.len() / 2;
         let older = self
@@ -228,7 +233,8 @@ impl Spool {
         true
     }
 
-    /// Whether there was such a segment that no lane uses.
+    /// Removes the oldest closed segment that satisfies `predicate` and has no leased records. Returns
+    /// whether there was one.
     fn remove_first(&mut self, is_meant: impl Fn(&Segment) -> bool) -> bool {
         let found = self
             .segments
@@ -249,7 +255,7 @@ impl Spool {
         true
     }
 
-    /// The oldest rounds of the backlog, until they have so many samples.
+    /// Leases the oldest collections of the backlog, until they total at least `samples_max` samples.
     pub(crate) fn take_oldest(&mut self, samples_max: usize) -> (Vec<Ticket>, Vec<Round>) {
         let (mut tickets, mut rounds, mut samples, mut loaded) = (Vec::new(), Vec::new(), 0, HashMap::new());
         let mut decode = |bytes: Vec<u8>| {
@@ -293,12 +299,13 @@ impl Spool {
         self.segments.get_mut(&ticket.segment).expect("a segment stays while a lane has one of its rounds")
     }
 
-    /// The rounds join the backlog.
+    /// Returns leased collections to the backlog.
     pub(crate) fn give_back(&mut self, tickets: &[Ticket]) {
         tickets.iter().for_each(|ticket| self.segment_of(ticket).slots[ticket.slot].state = State::Waiting);
     }
 
-    /// The receiver has the rounds, but for so many samples that it will never take.
+    /// Marks leased collections as delivered. `rejected` is the number of their samples that the receiver
+    /// rejected permanently.
     pub(crate) fn acknowledge(&mut self, tickets: &[Ticket], refused: u64) {
         let mut samples = 0;
         for ticket in tickets {
@@ -312,7 +319,8 @@ impl Spool {
         while self.remove_first(|segment| !segment.has(State::Waiting)) {}
     }
 
-    /// A function that returns when all rounds so far are safe from a power cut. It is for another thread.
+    /// Returns a blocking function that syncs all collections so far to disk. It is meant to run on another
+    /// thread.
     pub(crate) fn syncing(&self) -> impl FnOnce() -> io::Result<()> + Send + use<> {
         let mut paths: BTreeSet<PathBuf> = self.dictionaries.folders().into();
         paths.extend(self.settings.path.ancestors().take(2).map(PathBuf::from));
@@ -324,7 +332,7 @@ impl Spool {
         }
         move || {
             paths.iter().try_for_each(|path| match std::fs::File::open(path) {
-                // It was delivered meanwhile.
+                // The file was deleted after delivery in the meantime.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 file => file?.sync_data(),
             })?;

@@ -1,4 +1,4 @@
-//! How the agent is doing: as series of its own, and in words.
+//! Reports the agent's status, as its own metrics and as text.
 
 use std::fmt::Write as _;
 
@@ -70,10 +70,11 @@ pub(crate) fn in_words(outlet: &Outlet) -> String {
     }
 }
 
-/// The last line of such a status.
+/// The last line of the status text when there are no problems.
 pub(crate) const ALL_IS_WELL: &str = "no problems\n";
 
-/// Rounds of the host as an exporter shows them. Whoever scrapes that adds `job`, `instance` and `up`.
+/// Formats host collections in the text exposition format. `job`, `instance` and `up` are omitted, because
+/// the scraper adds them.
 pub(crate) fn exposition(rounds: &[Round]) -> String {
     let mut all: Vec<_> =
         rounds.iter().flat_map(|round| round.dictionary.iter().zip(&round.values)).collect();

@@ -1,4 +1,4 @@
-//! Prometheus's `tls_config` for rustls.
+//! Builds a rustls client configuration from Prometheus's `tls_config`.
 
 use std::sync::{Arc, LazyLock};
 
@@ -14,7 +14,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, Signatur
 use super::text_or_file;
 use crate::config::http::Tls;
 
-/// They are read with the first connection that needs them: most targets have no TLS.
+/// The system's CA certificates. They are loaded on first use, because most targets do not use TLS.
 static HOSTS_AUTHORITIES: LazyLock<RootCertStore> =
     LazyLock::new(|| store(rustls_native_certs::load_native_certs().certs));
 
@@ -32,9 +32,9 @@ fn certificates(pem: &str) -> anyhow::Result<Vec<CertificateDer<'static>>> {
 
 #[derive(Debug)]
 struct Verifier {
-    /// Instead of those of the host.
+    /// CA certificates that replace the system's.
     authorities: Option<RootCertStore>,
-    /// Instead of the one in the address.
+    /// The server name to verify instead of the host in the URL.
     name: Option<ServerName<'static>>,
     trusts_anybody: bool,
     algorithms: WebPkiSupportedAlgorithms,
@@ -114,7 +114,7 @@ pub(super) fn config(tls: &Tls) -> anyhow::Result<ClientConfig> {
         }
         _ => bail!("tls_config needs both a certificate and its key"),
     };
-    // Connections stay open.
+    // Session resumption is not needed, because connections stay open.
     config.resumption = Resumption::disabled();
     Ok(config)
 }

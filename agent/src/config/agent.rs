@@ -1,4 +1,5 @@
-//! The section `agent`: everything that Prometheus has no key for. `docs/agent/configuration.md` explains each.
+//! The `agent` section of the configuration, with all settings that Prometheus has no key for.
+//! `docs/agent/configuration.md` documents them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,7 +18,7 @@ pub(crate) struct Settings {
     pub(crate) tenant: Option<String>,
     pub(crate) protocol: Wire,
     pub(crate) send_every: Option<Time>,
-    /// The name of the host, if it is empty.
+    /// Defaults to the host name if empty.
     pub(crate) instance: String,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) interval: Option<Time>,
@@ -53,7 +54,7 @@ pub(crate) enum Endpoint {
     Ranked { url: Address, priority: u8 },
 }
 
-/// The protocols for samples, the best one first.
+/// The protocols for sending samples, from most to least preferred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
 pub(crate) enum Wire {
     #[serde(rename = "rows")]
@@ -166,7 +167,7 @@ pub(crate) struct Aggregation {
     pub(crate) keep_input: bool,
 }
 
-/// What an aggregation makes, with vmagent's names.
+/// An output of an aggregation rule, named as in vmagent.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Output {
@@ -237,7 +238,7 @@ impl Default for Spool {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Group {
     pub(crate) name: String,
-    /// `HOST:PORT`; a host may have several addresses.
+    /// The peers as `HOST:PORT`. A host may resolve to several addresses.
     pub(crate) peers: Vec<String>,
 }
 
@@ -269,7 +270,7 @@ impl Default for Remote {
     }
 }
 
-/// What a remote configuration may set only with permission.
+/// Settings that a remote configuration may use only if they are explicitly allowed.
 #[derive(Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Allowed {

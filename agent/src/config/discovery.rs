@@ -1,4 +1,4 @@
-//! Where the targets of a job come from. The keys are those of Prometheus.
+//! Service discovery settings of a scrape job. The keys match Prometheus's.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::http::Http;
 use super::units::{Address, Time};
 
-/// Targets with the same labels, as static lists, files, HTTP and etcd have them.
+/// Targets with common labels, as used by static, file, HTTP and etcd discovery.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Group {
@@ -41,7 +41,7 @@ pub(crate) struct Dns {
     pub(crate) r#type: Record,
     pub(crate) port: Option<u16>,
     pub(crate) refresh_interval: Option<Time>,
-    /// Instead of those of the host. Prometheus does not have this key.
+    /// Name servers that replace the system's. Prometheus does not have this key.
     #[serde(default)]
     pub(crate) nameservers: Vec<SocketAddr>,
 }
@@ -91,7 +91,7 @@ pub(crate) struct Kubernetes {
     pub(crate) selectors: Vec<ObjectSelector>,
     #[serde(default)]
     pub(crate) attach_metadata: Attached,
-    /// Look beyond the agent's own node. Prometheus does not have this key.
+    /// Whether to discover targets beyond the agent's own node. Prometheus does not have this key.
     #[serde(default)]
     pub(crate) cluster: bool,
     #[serde(flatten)]
@@ -99,7 +99,8 @@ pub(crate) struct Kubernetes {
 }
 
 impl Kubernetes {
-    /// The only node that it looks at. An agent on each node must not watch all pods of the cluster.
+    /// The node that discovery is restricted to, if any. With an agent on every node, each must not watch all
+    /// pods of the cluster.
     pub(crate) fn own_node(&self) -> Option<String> {
         std::env::var("NODE_NAME").ok().filter(|_| !self.cluster)
     }
@@ -114,7 +115,7 @@ pub(crate) enum Role {
     Endpoints,
     EndpointSlice,
     Ingress,
-    /// Only for its metadata.
+    /// Used only to attach namespace metadata.
     #[serde(skip)]
     Namespace,
 }

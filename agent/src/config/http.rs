@@ -1,4 +1,4 @@
-//! How the agent talks to a server: Prometheus's `http_config`, which jobs, discoveries and receivers all have.
+//! HTTP client settings: Prometheus's `http_config`, used by scrape jobs, service discovery and remote write.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ pub(crate) struct Http {
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct BasicAuth {
-    /// Tenants' ids are often numbers.
+    /// A JSON value instead of a string, because tenant ids are often numbers.
     pub(crate) username: Option<serde_json::Value>,
     pub(crate) username_file: Option<PathBuf>,
     pub(crate) password: Option<serde_json::Value>,

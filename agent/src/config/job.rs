@@ -1,4 +1,4 @@
-//! Prometheus's `global` and `scrape_configs`.
+//! The `global` and `scrape_configs` sections of the Prometheus configuration.
 
 use std::collections::BTreeMap;
 
@@ -88,9 +88,10 @@ pub(crate) struct Job {
     pub(crate) remote: Option<RemoteJob>,
 }
 
-/// Of a job that came from the cluster.
+/// Extra settings of a job that comes from a remote configuration.
 pub(crate) struct RemoteJob {
-    /// Stands for a loopback address in the label `instance`: all hosts that run the job have the same one.
+    /// The host name that replaces a loopback address in the `instance` label, which would otherwise be the
+    /// same on all hosts.
     pub(crate) host: String,
     pub(crate) may_open_sockets: bool,
 }
@@ -109,7 +110,7 @@ pub(crate) enum Protocol {
     Text0,
 }
 
-/// Which names metrics and labels may have.
+/// The validation scheme for metric and label names.
 #[derive(Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Names {
@@ -126,7 +127,7 @@ impl Job {
         self.scrape_timeout.unwrap_or(TIMEOUT)
     }
 
-    /// How it talks to its targets, and each of its discoveries to their server.
+    /// The HTTP settings for the job's targets and for each of its service discoveries.
     pub(super) fn clients(&self) -> impl Iterator<Item = &Http> {
         std::iter::once(&self.http)
             .chain(self.http_sd_configs.iter().map(|one| &one.http))
@@ -135,7 +136,7 @@ impl Job {
             .chain(self.etcd_sd_configs.iter().map(|one| &one.http))
     }
 
-    /// Takes what it does not say from `global`, and checks the whole.
+    /// Fills in unset values from `global`, and validates the job.
     pub(super) fn complete(&mut self, global: &Global) -> anyhow::Result<()> {
         fn inherit<T: Clone>(own: &mut Option<T>, global: &Option<T>) {
             *own = own.take().or_else(|| global.clone());

@@ -1,7 +1,7 @@
-//! Lays a configuration from the cluster over the local one.
+//! Applies a remote configuration from the cluster on top of the local one.
 //!
-//! Whoever controls the cluster must not get at the hosts: a remote configuration never runs a program or opens a port, and without permission
-//! it names no file, no credential and no receiver.
+//! Control of the cluster must not give access to the hosts. A remote configuration can therefore never run a
+//! program or open a port, and it needs explicit permission to set files, credentials or endpoints.
 
 use std::mem::swap;
 
@@ -40,7 +40,8 @@ fn check_permissions(remote: &Config, allowed: &[Allowed]) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Each key of the text replaces the local one, and each job the local job of its name.
+/// Applies a remote configuration. Each key replaces the local one, and each job replaces the local job of
+/// the same name.
 pub(super) fn overlay(local: &mut Config, text: &str) -> anyhow::Result<()> {
     ensure!(local.agent.remote.enabled, "agent.remote.enabled is false");
     let (mut remote, written): (Config, Value) = (parse(text)?, parse(text)?);

@@ -1,4 +1,4 @@
-//! Values as people write them in the configuration.
+//! Value types of the configuration: durations, sizes, URLs and series selectors.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use saturn_model::{Labels, METRIC_NAME, MatchOp, Matcher};
 use saturn_proto::prometheus::exposition::parse_text;
 use serde::Deserialize;
 
-/// `15s`, `1h30m`.
+/// A duration, such as `15s` or `1h30m`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Time(pub(crate) Duration);
@@ -36,7 +36,7 @@ impl std::fmt::Display for Time {
     }
 }
 
-/// `256MiB`. As in Prometheus, `MB` means the same.
+/// A size in bytes, such as `256MiB`. As in Prometheus, `MB` means the same as `MiB`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Size(pub(crate) usize);
@@ -60,20 +60,20 @@ impl TryFrom<String> for Size {
     }
 }
 
-/// An address of HTTP. It prints without the parts that may be secret.
+/// An HTTP or HTTPS URL. `Display` omits the parts that may be secret.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Address(pub(crate) url::Url);
 
 impl Address {
-    /// With a path appended to its own.
+    /// Returns the URL with `path` appended to its path.
     pub(crate) fn below(&self, path: &str) -> Self {
         let mut url = self.0.clone();
         url.set_path(&format!("{}{path}", self.0.path().trim_end_matches('/')));
         Self(url)
     }
 
-    /// With those of the parameters that have a value.
+    /// Appends the query parameters that have a non-empty value.
     pub(crate) fn with(mut self, parameters: &[(&str, &str)]) -> Self {
         for (name, value) in parameters.iter().filter(|(_, value)| !value.is_empty()) {
             self.0.query_pairs_mut().append_pair(name, value);
@@ -97,7 +97,7 @@ impl std::fmt::Display for Address {
     }
 }
 
-/// Series, as PromQL chooses them: `name{label=~"pattern"}`.
+/// A series selector in PromQL syntax, such as `name{label=~"pattern"}`.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Selector(pub(crate) Vec<Matcher>);

@@ -1,4 +1,5 @@
-//! The remote configurations of this agent: the last good one, and the one that has yet to prove itself. They outlive restarts.
+//! Tracks the agent's remote configurations: the last known good one, and the one in its trial period. Both
+//! are persisted across restarts.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,14 +12,16 @@ use crate::outlet::Outlet;
 use crate::{saved, status};
 
 const STARTS_MAX: u8 = 3;
-/// A new configuration may double the series and the memory, and may always have these.
+/// A new configuration may double the series and the memory use. Values up to these thresholds are always
+/// allowed.
 const SERIES_ALLOWED: usize = 10_000;
 const BYTES_ALLOWED: f64 = (48 << 20) as f64;
 
-/// How the agent does with some configuration.
+/// Health indicators of the agent under one configuration.
 #[derive(Default, Serialize, Deserialize)]
 struct Vitals {
-    /// The targets that are up, of each job that is scraped often enough to tell.
+    /// The number of targets that are up, for each job that is scraped often enough to be judged within the
+    /// trial period.
     up: BTreeMap<String, usize>,
     series: usize,
     resident_bytes: f64,
@@ -38,7 +41,8 @@ impl Vitals {
         Self { up: up.collect(), series: outlet.series(), resident_bytes: status::resident_bytes() }
     }
 
-    /// A job that is gone was removed on purpose.
+    /// Fails if the agent is doing worse than `before`. Jobs that no longer exist are ignored, because they
+    /// were removed on purpose.
     fn compare(&self, before: &Self) -> anyhow::Result<()> {
         for (job, up) in &self.up {
             let were_up = before.up.get(job).copied().unwrap_or_default();
@@ -64,11 +68,12 @@ struct Trial {
     offer: Offer,
     before: Vitals,
     starts: u8,
-    /// If this is set at a start, the agent has crashed.
+    /// If this is set at startup, the agent has crashed during the trial.
     is_running: bool,
 }
 
-/// See the module's description.
+/// The persistent state of remote configuration: the last good, the trial and the last rejected
+/// configuration.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Remote {
     #[serde(skip)]
@@ -119,7 +124,7 @@ impl Remote {
         self.trial.is_some()
     }
 
-    /// Gives up the current one, and never takes it again.
+    /// Abandons the current remote configuration and marks it as rejected, so that it is not applied again.
     pub(crate) fn go_back(&mut self, reason: &str) {
         if let Some(Offer { id, .. }) =
             self.trial.take().map(|trial| trial.offer).or_else(|| self.good.take())
@@ -134,7 +139,7 @@ impl Remote {
         self.save();
     }
 
-    /// Follows what the cluster wants. Returns whether the current configuration is another one now.
+    /// Handles the configuration that the cluster offers. Returns whether the current configuration changed.
     pub(super) fn consider(
         &mut self,
         offer: Option<Offer>,
@@ -162,7 +167,8 @@ impl Remote {
         true
     }
 
-    /// Ends the probation. Returns whether the current configuration is another one now.
+    /// Ends the trial period by keeping or rolling back the configuration. Returns whether the current
+    /// configuration changed.
     pub(super) fn judge(&mut self, outlet: &Outlet) -> bool {
         let Some(trial) = &self.trial else { return false };
         let delivered = outlet.cluster().and_then(|cluster| cluster.delivered_at.get());

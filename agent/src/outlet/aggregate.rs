@@ -1,8 +1,8 @@
-//! One rule of aggregation at the edge. No IO.
+//! Computes one stream aggregation rule, without IO.
 //!
-//! Samples fall into windows by their own time, so all buckets of a histogram come from the same window. Counters are added by their
-//! increases. The state holds the totals together with the last values of their inputs: whenever it was saved, a restart goes on from it
-//! without a jump.
+//! Samples are assigned to windows by their own timestamps, so all buckets of a histogram land in the same
+//! window. Counters are aggregated by their increases. The state holds the totals together with the last
+//! value of each input, so a restart from any saved state continues without a jump.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -12,23 +12,23 @@ use serde::{Deserialize, Serialize};
 use crate::clock::ms;
 use crate::config::agent::{Aggregation, Function};
 
-/// Of one window, for quantiles. Beyond that they are those of a random choice.
+/// Maximum number of values per window that are kept for quantiles. Beyond that, a random sample is kept.
 const VALUES_MAX: usize = 10_000;
-/// VictoriaMetrics' buckets for each power of ten.
+/// The number of VictoriaMetrics histogram buckets per power of ten.
 const BUCKETS_PER_DECADE: f64 = 18.0;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct State {
-    /// By the encoding of their labels, which have the name of the input.
+    /// The groups by their encoded labels, which include the input's metric name.
     groups: BTreeMap<String, Group>,
-    /// The end of the last window that was closed.
+    /// The end of the last closed window.
     closed_ms: i64,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 struct Group {
     inputs: HashMap<u64, Input>,
-    /// By their ends.
+    /// The open windows by end time.
     windows: BTreeMap<i64, Window>,
     total: f64,
     buckets: BTreeMap<i32, f64>,
@@ -38,17 +38,17 @@ struct Group {
 struct Input {
     value: f64,
     time_ms: i64,
-    /// Windows that were closed since.
+    /// The number of windows closed since the input's last sample.
     silent: u8,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 struct Window {
-    /// Of each input: its increase, and in how many seconds.
+    /// For each input, its increase and the number of seconds that it covers.
     increases: BTreeMap<u64, (f64, f64)>,
     count: usize,
     sum: f64,
-    /// Of the distances from the mean.
+    /// The sum of squared deviations from the mean.
     squares: f64,
     min: Option<f64>,
     max: Option<f64>,
@@ -59,15 +59,16 @@ struct Window {
 }
 
 pub(super) struct Sample {
-    /// Tells its series from the others of its group.
+    /// The hash that identifies the sample's series within its group.
     pub(super) input: u64,
     pub(super) time_ms: i64,
     pub(super) value: f64,
-    /// Its series was seen to begin, so a counter has counted from 0.
+    /// Whether the series is known to have just started, so that a counter has counted from 0.
     pub(super) is_new: bool,
 }
 
-/// The group of a series. Two agents must never write the same output, so it keeps `instance` or else names the agent.
+/// Returns the group labels of a series. Two agents must never write the same output series, so the group
+/// keeps `instance` or else gets a label that names the agent.
 pub(super) fn group_of(rule: &Aggregation, labels: &Labels, agent: &str) -> Labels {
     let is_in = |list: &[String], name: &str| list.iter().any(|listed| listed == name);
     let mut group = labels.to_builder();
@@ -82,7 +83,7 @@ pub(super) fn group_of(rule: &Aggregation, labels: &Labels, agent: &str) -> Labe
     group.build()
 }
 
-/// What stands between the name of the input and that of the output: `:1m_without_pod_`.
+/// The part of an output's name between the input name and the function, such as `:1m_without_pod_`.
 pub(super) fn infix(rule: &Aggregation) -> String {
     let mut words = vec![rule.interval.to_string()];
     for (word, names) in
@@ -95,7 +96,8 @@ pub(super) fn infix(rule: &Aggregation) -> String {
 }
 
 impl State {
-    /// Whether its window was closed already. Then only its increase counts, in the next one.
+    /// Adds a sample. Returns whether it is late because its window is already closed. In that case, only its
+    /// increase counts, in the next window.
     pub(super) fn add(&mut self, rule: &Aggregation, group: &Labels, sample: &Sample) -> bool {
         let Sample { input, time_ms, value, is_new } = *sample;
         if !self.groups.contains_key(group.as_encoded()) {
@@ -124,7 +126,7 @@ impl State {
         is_late
     }
 
-    /// The outputs of the window that ends then.
+    /// Closes the window that ends at `end_ms` and returns its output samples.
     pub(super) fn close(&mut self, rule: &Aggregation, end_ms: i64) -> Vec<(Labels, f64)> {
         let (mut outputs, infix) = (Vec::new(), infix(rule));
         self.closed_ms = end_ms;
@@ -153,7 +155,7 @@ impl State {
     }
 }
 
-/// `1.000e+00...1.136e+00`. The buckets reach from 1e-9 to 1e18.
+/// Formats a bucket's `vmrange`, such as `1.000e+00...1.136e+00`. The buckets cover 1e-9 to 1e18.
 fn range_text(bucket: i32) -> String {
     let bound = |bucket: i32| match bucket {
         ..-162 => "0".to_owned(),
@@ -168,7 +170,8 @@ fn range_text(bucket: i32) -> String {
 }
 
 impl Group {
-    /// Earlier windows are still open after a restart. They only count for the totals.
+    /// Closes all windows up to `end_ms` and returns the last. Earlier windows can still be open after a
+    /// restart, and count only towards the totals.
     fn close(&mut self, end_ms: i64) -> Window {
         self.inputs.values_mut().for_each(|input| input.silent += 1);
         self.inputs.retain(|_, input| input.silent <= 2);
@@ -216,7 +219,7 @@ impl Window {
         self.increases.values().fold(0.0, |sum, (increase, _)| sum + increase)
     }
 
-    /// Of the outputs that are one number.
+    /// The value of an output that is a single number.
     fn value(&self, function: Function, total: f64) -> Option<f64> {
         let rates = || {
             self.increases
@@ -255,7 +258,7 @@ mod tests {
         .expect("valid")
     }
 
-    /// Samples are their input, their second and their value. Input 9 is known to be new.
+    /// Adds samples, each given as input, second and value, and closes a window. Input 9 is marked as new.
     fn window(state: &mut State, rule: &Aggregation, samples: &[(u64, i64, f64)]) -> Vec<(Labels, f64)> {
         let group = group_of(
             rule,

@@ -1,4 +1,5 @@
-//! All rules of aggregation: which series of a source feed which, and their states on disk.
+//! Applies all stream aggregation rules: routes the series of each source to the rules, and persists the
+//! rules' state.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -16,7 +17,7 @@ use crate::health::Health;
 use crate::page::layout::Pool;
 use crate::saved;
 
-/// A series that feeds a rule.
+/// A series that is an input of a rule.
 struct Feed {
     at: usize,
     rule: usize,
@@ -27,9 +28,10 @@ struct Feed {
 
 pub(super) struct Aggregates {
     config: Rc<Config>,
-    /// Of each rule: the source of its outputs, its file and its state.
+    /// For each rule, the source id of its outputs, its state file and its state.
     rules: Vec<(u64, PathBuf, State)>,
-    /// With what is left of the rounds, and hashes of the inputs and of their metrics.
+    /// For each source, its rule inputs, the rewrite that removes the consumed series, and the hashes of the
+    /// inputs and their metric names.
     plans: BySource<(Vec<Feed>, Rewrite, HashSet<u64>)>,
 }
 
@@ -45,7 +47,8 @@ impl Aggregates {
         Self { config: Rc::clone(config), rules: rules.collect(), plans: BySource::default() }
     }
 
-    /// Returns the round without the series that only feed rules. Native histograms feed none.
+    /// Adds a collection to the rules, and returns it without the consumed series. Native histograms are not
+    /// aggregated.
     pub(super) fn take(&mut self, round: Round, pool: &Pool, health: &Health) -> Round {
         let settings = &self.config.agent;
         if settings.aggregate.is_empty() {
@@ -68,7 +71,8 @@ impl Aggregates {
                 {
                     let (input, group) =
                         (hash(&[labels.as_encoded()]), group_of(rule, &labels, &settings.instance));
-                    // A whole metric that appears was only not seen: the scrape failed, or a part of the target did.
+                    // A series counts as new only if its metric was already known. A whole metric that
+                    // appears was probably missed, because all or part of a scrape failed.
                     let metric = hash(&[labels.metric_name()]);
                     feeds.push(Feed {
                         at,
@@ -110,7 +114,8 @@ impl Aggregates {
         rest.apply(&round)
     }
 
-    /// The outputs of a rule's window. They are saved before anybody sees them, so that no total falls after a kill.
+    /// Closes a rule's window and returns its outputs. The state is saved before they are sent, so that no
+    /// total decreases after a crash.
     pub(super) fn close(&mut self, rule: usize, end_ms: i64, health: &Health) -> Round {
         let (source, _, state) = &mut self.rules[rule];
         let outputs = state.close(&self.config.agent.aggregate[rule], end_ms).into_iter();

@@ -1,4 +1,4 @@
-//! One address of a receiver: the protocol that it speaks, what its answers mean, and whether it is worth trying.
+//! One endpoint of a receiver: protocol negotiation, response classification and a circuit breaker.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -16,22 +16,22 @@ use crate::clock::hash;
 use crate::config::agent::{self, Settings, Wire};
 use crate::config::units::Address;
 
-/// So many failures in a row open the circuit.
+/// The number of consecutive failures that opens the circuit.
 const FAILURES_MAX: u32 = 3;
 const OPEN_MIN: Duration = Duration::from_secs(30);
 const OPEN_MAX: Duration = Duration::from_mins(5);
-/// Then the better protocol is tried again.
+/// How long a fallback protocol is used before the preferred one is tried again.
 const FALLBACK_FOR: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Lane {
-    /// Fresh rounds, at once.
+    /// The live queue, which sends fresh collections immediately.
     Live,
-    /// The backlog, oldest first.
+    /// The replay queue, which sends the backlog, oldest first.
     Replay,
 }
 
-/// What all endpoints of a receiver share.
+/// The client and request settings that all endpoints of a receiver share.
 pub(super) struct Link {
     pub(super) client: Client,
     pub(super) headers: BTreeMap<String, String>,
@@ -39,20 +39,21 @@ pub(super) struct Link {
     pub(super) wire: Wire,
 }
 
-/// The receiver is done with the rounds.
+/// The result of a send that must not be repeated.
 #[derive(Default)]
 pub(super) struct Delivered {
-    /// Samples that it will never take, and why.
+    /// The number of samples that the receiver rejected permanently.
     pub(super) refused: u64,
+    /// The receiver's error message for the rejected samples.
     pub(super) complaint: Option<String>,
-    /// Only a receiver that takes samples in any order names one.
+    /// The replay rate that the receiver requests. Only a receiver that accepts out-of-order samples sets it.
     pub(super) replay_rate: Option<u64>,
 }
 
-/// The rounds must be sent again.
+/// A failed send. The collections must be sent again.
 pub(super) struct Failed {
     pub(super) error: anyhow::Error,
-    /// `None`: there was no answer.
+    /// The HTTP status; `None` if there was no response.
     pub(super) status: Option<u16>,
     pub(super) retry_after: Duration,
 }
@@ -64,7 +65,7 @@ impl From<anyhow::Error> for Failed {
 }
 
 pub(super) struct Endpoint {
-    /// As it is configured.
+    /// The URL as configured.
     pub(super) address: Address,
     write: Address,
     pub(super) subject: String,
@@ -72,14 +73,15 @@ pub(super) struct Endpoint {
     pub(super) failed_at: Cell<Option<Instant>>,
     open_for: Cell<Duration>,
     fallback: Cell<Option<(Wire, Instant)>>,
-    /// Of one request. Each 413 halves it.
+    /// Maximum number of samples per request. Each 413 response halves it.
     samples_max: Cell<usize>,
 }
 
-/// The endpoints that this agent uses, in the order in which it tries them.
+/// Selects the endpoints that this agent uses, in the order in which it tries them.
 ///
-/// Within a priority, all agents of a tenant choose the same few, so that the tenant's trouble reaches no others. Among those, hosts spread
-/// evenly and each stays with its first choice, whose caches know its series. Both by rendezvous hashing.
+/// Within a priority, all agents of a tenant select the same few endpoints (shuffle sharding), so that one
+/// tenant's overload does not affect others. Hosts are spread evenly over those, and each host sticks to its
+/// first choice, whose caches know its series. Both steps use rendezvous hashing.
 pub(super) fn chosen(settings: &Settings) -> Vec<Address> {
     let mut by_priority: BTreeMap<u8, Vec<Address>> = BTreeMap::new();
     for endpoint in &settings.endpoints {
@@ -103,7 +105,7 @@ fn number(response: &Response, header: &str) -> Option<u64> {
     client::header(response.headers(), header).parse().ok()
 }
 
-/// How many samples the receiver says that it stored.
+/// The number of samples that the receiver reports as written.
 fn written(response: &Response) -> Option<u64> {
     WRITTEN_HEADERS[..2].iter().filter_map(|header| number(response, header)).reduce(u64::saturating_add)
 }
@@ -166,7 +168,7 @@ impl Endpoint {
         self.failed_at.set(None);
     }
 
-    /// Sends rounds, in as many requests as the endpoint needs.
+    /// Sends collections, split into as many requests as the endpoint needs.
     pub(super) async fn send(&self, link: &Link, rounds: &[Round], lane: Lane) -> Result<Delivered, Failed> {
         let size: usize = rounds.iter().map(|round| round.values.len()).sum();
         if size <= self.samples_max.get() {
@@ -188,7 +190,7 @@ impl Endpoint {
         Ok(all)
     }
 
-    /// The answer to the best protocol that the endpoint understands.
+    /// Sends one request with the best protocol that the endpoint supports, and returns the response.
     async fn negotiate(&self, link: &Link, rounds: &[Round], lane: Lane) -> anyhow::Result<Response> {
         let fallback = self.fallback.get().filter(|(_, since)| since.elapsed() < FALLBACK_FOR);
         let (mut wire, mut lacks_dictionaries) = (fallback.map_or(link.wire, |(wire, _)| wire), false);
@@ -213,12 +215,13 @@ impl Endpoint {
             drop(body);
             let response = link.post(address, &headers, packed).await?;
             wire = match (wire, response.status().as_u16(), written(&response)) {
-                // All of them: behind a load balancer the next request meets another node.
+                // Resend with all dictionaries, because behind a load balancer the next request may reach
+                // another node.
                 (Wire::Rows, 409, _) if !std::mem::replace(&mut lacks_dictionaries, true) => continue,
                 (Wire::Rows, 404 | 405 | 409 | 415, _) | (Wire::Rows, 200..300 | 400, None) => {
                     Wire::RemoteWrite2
                 }
-                // An old receiver takes 2.0 for an empty request of 1.0.
+                // An old receiver treats a 2.0 request as an empty 1.0 request.
                 (Wire::RemoteWrite2, 415, _) | (Wire::RemoteWrite2, 200..300 | 400, None) => {
                     Wire::RemoteWrite1
                 }
@@ -236,7 +239,7 @@ async fn judge(response: Response, rounds: &[Round]) -> Result<Delivered, Failed
     let refused = match status {
         200..300 => samples.saturating_sub(written(&response).unwrap_or(samples)),
         400 | 409 | 413 | 422 => samples.saturating_sub(written(&response).unwrap_or_default()),
-        // After a 401 or a 404 the endpoint is wrong, not the samples.
+        // Retry all other statuses. A 401 or 404 indicates a problem with the endpoint, not with the samples.
         _ => {
             let retry_after =
                 Duration::from_secs(number(&response, "retry-after").unwrap_or(1)).min(OPEN_MAX);

@@ -1,7 +1,9 @@
-//! Two lanes over one spool. The live lane sends fresh rounds at once and gives up at once; what it could not deliver is the backlog, which the
-//! replay lane sends at a pace that a recovering cluster can bear.
+//! The two send queues of a spool. The live queue sends fresh collections immediately and does not retry.
+//! Collections that it cannot deliver form the backlog, which the replay queue sends at a rate that a
+//! recovering cluster can handle.
 //!
-//! A receiver that needs the samples of a series in order gets one lane: fresh rounds wait behind the backlog.
+//! A receiver that needs the samples of each series in order gets a single queue, in which fresh collections
+//! wait behind the backlog.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -18,35 +20,35 @@ use crate::clock;
 use crate::health::Health;
 use crate::spool::{Spool, Ticket};
 
-/// Of one request, unless a single round has more.
+/// Maximum number of samples per request, unless a single collection has more.
 const SAMPLES_MAX: usize = 10_000;
-/// Of fresh rounds in memory. Beyond that the oldest join the backlog.
+/// Maximum number of fresh samples in memory. Beyond that, the oldest collections move to the backlog.
 const FRESH_SAMPLES_MAX: usize = 200_000;
-/// Times real time, unless the receiver names another.
+/// The replay speed as a multiple of real time, unless the receiver requests another.
 const REPLAY_RATE: u64 = 2;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_mins(1);
-/// While all circuits are open, fresh rounds try them so often at most.
+/// Minimum interval between probes of an endpoint whose circuit is open.
 const PROBE_EVERY: Duration = Duration::from_secs(4);
 
-/// How often the live lane sends.
+/// The intervals that determine how often the live queue sends.
 pub(super) struct Pace {
     pub(super) interval: Duration,
     pub(super) send_every: Option<Duration>,
 }
 
-/// See the module's description.
+/// The live and replay queues of one receiver, with their spool and endpoints.
 pub(crate) struct Lanes {
     pub(crate) spool: RefCell<Spool>,
     link: Link,
     endpoints: Vec<Endpoint>,
     health: Rc<Health>,
     pub(super) is_in_order: Cell<bool>,
-    /// With the number of their values.
+    /// The fresh collections and their total number of values.
     fresh: RefCell<(VecDeque<(Ticket, Round)>, usize)>,
-    /// The endpoint that took the last fresh rounds, if one did.
+    /// The index of the endpoint that accepted the last fresh collections, if any did.
     working: Cell<Option<usize>>,
-    /// When fresh samples were last stored.
+    /// The time at which fresh samples were last delivered.
     pub(crate) delivered_at: Cell<Option<Instant>>,
     is_stopping: Cell<bool>,
     wake_live: Notify,
@@ -102,18 +104,19 @@ impl Lanes {
         .unzip()
     }
 
-    /// The next request of the live lane.
+    /// Takes the collections for the live queue's next request.
     fn next_batch(&self) -> (Vec<Ticket>, Vec<Round>) {
         let mut spool = self.spool.borrow_mut();
         if self.is_in_order.get() && spool.has_backlog() {
             spool.give_back(&self.take_fresh(usize::MAX).0);
-            // A probe need not be large.
+            // Without a working endpoint, the request is only a probe and can be small.
             return spool.take_oldest(if self.working.get().is_some() { SAMPLES_MAX } else { 1 });
         }
         self.take_fresh(SAMPLES_MAX)
     }
 
-    /// Sends fresh rounds, for ever. Those that come shortly after a request wait for others to share the next one.
+    /// Runs the live queue forever. Collections that arrive shortly after a request are batched into the next
+    /// one.
     pub(super) async fn live(&self, pace: Pace) {
         let mut due = Instant::now();
         loop {
@@ -164,7 +167,7 @@ impl Lanes {
                 }
                 Err(failed) => {
                     self.health.complain(&endpoint.subject, failed.error);
-                    // The tenant's quota is the same everywhere.
+                    // Do not try other endpoints, because the tenant's quota is the same on all of them.
                     if failed.status == Some(429) {
                         pause = failed.retry_after;
                         break;
@@ -187,13 +190,14 @@ impl Lanes {
         );
     }
 
-    /// Sends the backlog to wherever fresh rounds arrive, for ever.
+    /// Runs the replay queue forever. It sends the backlog to the endpoint that currently accepts fresh
+    /// collections.
     pub(super) async fn replay(&self) {
         let between = |from_ms: i64, to_ms: i64| Duration::from_millis(from_ms.abs_diff(to_ms));
         loop {
             self.wake_replay.notified().await;
             let Some(oldest_ms) = self.spool.borrow_mut().oldest_ms() else { continue };
-            // All hosts see the end of an outage at the same time.
+            // Add jitter, because all hosts see the end of an outage at the same time.
             sleep(PAUSE_MAX.min(between(oldest_ms, clock::now_ms()) / 4).mul_f64(fastrand::f64())).await;
             let (mut backoff, mut reached_ms) = (PAUSE_MIN, oldest_ms);
             while let Some(endpoint) = self.working.get().map(|at| &self.endpoints[at]) {
@@ -225,7 +229,7 @@ impl Lanes {
         }
     }
 
-    /// Before the agent stops: returns when the live lane has tried all fresh rounds.
+    /// Waits until the live queue has attempted all fresh collections. Called before the agent stops.
     pub(super) async fn flush(&self) {
         self.is_stopping.set(true);
         while self.spool.borrow().is_in_use() {
@@ -236,7 +240,7 @@ impl Lanes {
         }
     }
 
-    /// Sends the whole backlog without a pause. Returns whether that worked.
+    /// Sends the whole backlog without pausing. Returns whether it succeeded.
     pub(crate) async fn drain(&self) -> bool {
         loop {
             self.flush().await;
@@ -251,7 +255,7 @@ impl Lanes {
         }
     }
 
-    /// Sends JSON to a path of the first endpoint that answers.
+    /// Posts JSON to `path` on the first endpoint that responds with status 200, and returns the response.
     pub(crate) async fn ask(&self, path: &str, question: &[u8]) -> anyhow::Result<serde_json::Value> {
         let mut outcome = Err(anyhow!("there is no endpoint"));
         for endpoint in self

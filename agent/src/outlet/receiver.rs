@@ -1,4 +1,5 @@
-//! The cluster, or an entry of `remote_write`: its view of each round, with external labels, its own relabelling, and stale markers.
+//! A receiver of samples: the Saturn cluster or a `remote_write` entry. It applies external labels and write
+//! relabelling to each collection, and adds stale markers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -20,17 +21,17 @@ use crate::health::Health;
 use crate::page::layout::{Pool, labels_of};
 use crate::spool::Spool;
 
-/// Metadata goes with the first round of a dictionary, and then so often.
+/// Metadata is sent with the first collection of a dictionary, and then at this interval.
 const DESCRIBE_EVERY: Duration = Duration::from_mins(5);
-/// While rounds wait, a power cut loses those of so long.
+/// The interval at which the spool is synced while there is a backlog. A power cut can lose this much data.
 const SYNC_EVERY: Duration = Duration::from_mins(1);
 
-/// See the module's description.
+/// One destination for samples, with its own spool and send queues.
 pub(crate) struct Receiver {
     pub(crate) name: String,
     pub(crate) lanes: Lanes,
     config: Rc<Config>,
-    /// Its place in `remote_write`; `None` for the cluster.
+    /// The receiver's index in `remote_write`; `None` for the cluster.
     pub(super) entry: Option<usize>,
     rewrites: RefCell<BySource<Rewrite>>,
     described_at: RefCell<BySource<Option<Instant>>>,
@@ -40,7 +41,7 @@ pub(crate) struct Receiver {
 impl Receiver {
     pub(super) fn open(config: &Rc<Config>, entry: Option<usize>, health: &Rc<Health>) -> Self {
         let settings = &config.agent;
-        // A redirect turns a POST into a GET, whose success would count as delivery.
+        // Do not follow redirects: they turn a POST into a GET, whose success would count as a delivery.
         let client = |http: &Http| Client::new(&Http { follow_redirects: Some(false), ..http.clone() });
         let (name, folder, link, endpoints) = match entry.map(|at| &config.remote_write[at]) {
             None => {
@@ -143,7 +144,8 @@ impl Receiver {
         round
     }
 
-    /// Ends the series that a source had in its last round and does not have now.
+    /// Writes stale markers for the series that were in the source's previous collection but are not in
+    /// `now`.
     pub(super) fn mark_stale(&self, source: u64, now: &Dictionary, time_ms: i64) {
         let Some(before) = self.lanes.spool.borrow().series_before(source, now) else { return };
         let mut seen: HashSet<_> = now.iter().map(|series| series.labels).collect();

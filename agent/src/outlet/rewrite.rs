@@ -1,4 +1,4 @@
-//! Changes and drops series of rounds. That costs once for each dictionary, not for each sample.
+//! Relabels and drops the series of collections. The work is done once per dictionary, not once per sample.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use saturn_proto::rounds::{Dictionary, Round, Series};
 
 use crate::page::layout::Pool;
 
-/// Something that follows from the latest dictionary of each source.
+/// A cache of one value per source, which is invalidated when the source's dictionary changes.
 pub(super) struct BySource<T>(pub(super) HashMap<u64, (u128, T)>);
 
 impl<T> Default for BySource<T> {
@@ -25,7 +25,7 @@ impl<T> BySource<T> {
     }
 }
 
-/// The series that stay, and their places in the original.
+/// The dictionary of the remaining series, and their indexes in the original.
 pub(super) struct Rewrite(Arc<Dictionary>, Box<[u32]>);
 
 impl Rewrite {

@@ -1,4 +1,5 @@
-//! A source whose pages the agent writes itself, or a script does: they only get the labels `job` and `instance`.
+//! A source whose expositions come from the agent itself or from a script. Its series only get the `job` and
+//! `instance` labels added.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ pub(crate) struct Feed {
     layout: Option<Layout>,
 }
 
-/// The agent's own metrics follow the conventions, so their names tell their types.
+/// Derives the metric type from the name. The agent's own metrics follow the naming conventions.
 fn metadata_of(name: &str) -> Option<Arc<MetricMetadata>> {
     let begins = |starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
     let is_typed = begins(&["node_", "container_", "namedprocess_", "saturn_agent_"])
@@ -40,7 +41,8 @@ impl Feed {
         self.round_of_some(page, time_ms, pool, |_, _| true)
     }
 
-    /// Of the series that are wanted by their names and lines, which must be the same ones each time. The page is known to be valid.
+    /// Builds a collection from the series that `is_wanted` selects by name and line. The selection must be
+    /// the same each time, and the exposition must be valid.
     pub(crate) fn round_of_some(
         &mut self,
         page: &Page,

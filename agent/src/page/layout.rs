@@ -1,4 +1,5 @@
-//! Which lines of a page become which series. It holds for as long as the page keeps its shape.
+//! Caches the mapping from the lines of an exposition to series. It stays valid as long as the exposition
+//! keeps its shape.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -13,7 +14,8 @@ use saturn_proto::rounds::{ABSENT, Detail, Dictionary, Round, Series};
 use super::series::{Exposed, MoreLines};
 use super::{NO_TIME, Page};
 
-/// The entries of all lasting dictionaries: a thousand targets of one kind have nearly the same. With its size after the last sweep.
+/// Interns the entries of all long-lived dictionaries, because many targets of one kind have nearly the same
+/// entries. The second field is the pool's size after the last sweep.
 #[derive(Default)]
 pub(crate) struct Pool(RefCell<(HashSet<Arc<Series>>, usize)>);
 
@@ -28,24 +30,25 @@ impl Pool {
     }
 }
 
-/// Without those whose name or value is empty.
+/// Converts a label map to labels, dropping those with an empty name or value.
 pub(crate) fn labels_of(map: &LabelMap<'_>) -> Labels {
     let pairs = map.iter().map(|(name, value)| (&name[..], &value[..]));
     Labels::from_pairs(pairs.filter(|(name, _)| !name.is_empty())).expect("a map has each name once")
 }
 
-/// See the module's description.
+/// The dictionary for one exposition shape, and the line that supplies each series' value.
 pub(crate) struct Layout {
     shape_hash: u64,
     pub(crate) dictionary: Arc<Dictionary>,
     lines: Box<[u32]>,
-    /// By the place of their series, ascending.
+    /// The additional lines of a series, by ascending series index.
     more: Box<[(usize, MoreLines)]>,
-    /// Hashes of those of the last round. Targets repeat an exemplar until they have a new one.
+    /// Hashes of the exemplars in the previous collection. Targets repeat an exemplar until they have a new
+    /// one.
     exemplars: HashSet<u64>,
 }
 
-/// The series of a page that stay, with their final labels.
+/// The series of an exposition that survive relabelling, with their final labels.
 #[derive(Default)]
 pub(crate) struct Kept {
     series: Vec<Series>,
@@ -64,7 +67,7 @@ impl Kept {
 }
 
 impl Layout {
-    /// The caller appends the values of `added` to each round.
+    /// Creates a layout. The caller must append the values of `added` to each collection.
     pub(crate) fn new(
         page: &Page,
         Kept { mut series, lines, more }: Kept,
@@ -85,7 +88,7 @@ impl Layout {
         self.shape_hash == page.shape_hash()
     }
 
-    /// The round of a page that fits.
+    /// Builds the collection for an exposition that matches this layout.
     pub(crate) fn round(&mut self, page: &Page, source: u64, time_ms: i64) -> Round {
         let mut values = Vec::with_capacity(self.dictionary.iter().len());
         values.extend(self.lines.iter().map(|line| page.values[*line as usize]));
@@ -129,7 +132,8 @@ impl Layout {
     }
 }
 
-/// A classic histogram as a native one; `None` if its counts contradict each other.
+/// Converts a classic histogram to a native one with custom buckets. Returns `None` if its counts are
+/// inconsistent.
 fn custom_buckets(page: &Page, lines: &MoreLines) -> Option<Histogram> {
     let mut buckets: Vec<_> =
         lines.buckets.iter().map(|(bound, line)| (*bound, page.values[*line])).collect();

@@ -1,4 +1,5 @@
-//! The protobuf format of targets (`io/prometheus/client/metrics.proto`), the only one with native histograms.
+//! Parser for the protobuf exposition format (`io/prometheus/client/metrics.proto`), the only one that
+//! supports native histograms.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use saturn_proto::rounds::Detail;
 
 use super::{NO_TIME, Page, Reading};
 
-/// By their numbers.
+/// The metric types, indexed by their protobuf enum value.
 const TYPES: [&str; 6] = ["counter", "gauge", "summary", "untyped", "histogram", "gaugehistogram"];
 const GAUGE_HINT: i32 = 3;
 
@@ -179,7 +180,7 @@ pub(super) fn read(page: &mut Page, mut body: &[u8], reading: Reading) -> anyhow
     Ok(())
 }
 
-/// Makes the lines of one metric.
+/// Writes one protobuf metric as exposition lines.
 struct Writer<'a> {
     page: &'a mut Page,
     name: &'a str,

@@ -1,4 +1,5 @@
-//! The series of a page: its shape is parsed and checked, and lines that belong together are joined.
+//! Extracts the series from an exposition's shape: parses and validates labels, and groups the lines that
+//! belong together.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,24 +12,24 @@ use saturn_proto::prometheus::relabel::LabelMap;
 use super::{END, Page, Reading, TIMED};
 
 pub(super) const BLANKS: [char; 2] = [' ', '\t'];
-/// What the series of a family add to its name.
+/// The suffixes that the series of a metric family can have.
 const SUFFIXES: [&str; 9] =
     ["", "_total", "_bucket", "_sum", "_count", "_created", "_gsum", "_gcount", "_info"];
 
-/// A series as a page has it.
+/// A series as it appears in an exposition, before relabelling.
 #[derive(Clone)]
 pub(crate) struct Exposed {
-    /// Encoded: a map for each would take most of the memory of a large scrape.
+    /// The encoded labels. A map per series would take most of the memory of a large scrape.
     labels: Box<str>,
     pub(crate) metadata: Option<Arc<MetricMetadata>>,
     pub(crate) has_time: bool,
-    /// The place of its value in the page.
+    /// The index of the series' value in the exposition.
     pub(crate) line: usize,
     pub(super) more: MoreLines,
 }
 
 impl Exposed {
-    /// Those with an empty value too: they remove labels of the target.
+    /// The labels, including those with empty values, which remove target labels.
     pub(crate) fn labels(&self) -> LabelMap<'_> {
         decode_label_pairs(&self.labels).map(|(name, value)| (name.into(), value.into())).collect()
     }
@@ -40,11 +41,12 @@ fn encoded(labels: &LabelMap<'_>) -> Box<str> {
     text.as_str().into()
 }
 
-/// Other places in the page that a sample is made of.
+/// The other lines of an exposition that contribute to a sample.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct MoreLines {
     pub(super) start: Option<usize>,
-    /// Of a classic histogram that becomes a native one: upper bounds, and where their counts are.
+    /// For a classic histogram that is converted to a native one, each upper bound with the line of its
+    /// count.
     pub(super) buckets: Vec<(f64, usize)>,
     pub(super) sum: Option<usize>,
 }
@@ -61,7 +63,7 @@ pub(super) fn name_len(text: &str) -> usize {
     text.bytes().position(|byte| !IS_OF_NAMES[usize::from(byte)]).unwrap_or(text.len())
 }
 
-/// A name in quotes or without, and what follows it.
+/// Parses a quoted or unquoted name, and returns it with the rest of the input.
 fn parse_name(text: &str, allowed: char) -> Result<(String, &str), &'static str> {
     if let Some(quoted) = text.strip_prefix('"') {
         return parse_text(quoted);
@@ -116,12 +118,12 @@ struct Reader<'a> {
     reading: Reading,
     found: Vec<Exposed>,
     family: Option<Arc<MetricMetadata>>,
-    /// The series of the family that belong together, by their labels without name and bound.
+    /// The current family's series that belong together, keyed by their labels without name suffix and bound.
     groups: HashMap<Box<str>, Vec<usize>>,
 }
 
 impl Page {
-    /// Its series, up to the first line that is invalid.
+    /// Returns the series up to the first invalid line, and the error for that line.
     pub(crate) fn series(&self, reading: Reading) -> (Vec<Exposed>, anyhow::Result<()>) {
         let mut reader =
             Reader { page: self, reading, found: Vec::new(), family: None, groups: HashMap::new() };
@@ -222,7 +224,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Adds a series of a family whose lines have to do with each other. They differ in the label `bound_name`.
+    /// Adds a series of a family whose lines are related. Those lines differ in the label `bound_name`.
     fn join(&mut self, exposed: Exposed, suffix: &str, bound_name: &str) {
         let has_start_times = self.page.is_open_metrics && self.reading.takes_start_times;
         let converts = bound_name == "le" && self.reading.converts_classic;

@@ -1,4 +1,4 @@
-//! Bodies of targets, and what the parser of Prometheus made of them.
+//! Tests of exposition parsing, including cases recorded from Prometheus's parser.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,8 @@ fn parse(case: &Value) -> (Round, anyhow::Result<()>) {
     (round, parsed.and(read))
 }
 
-/// Count and sum, then lower bound, upper bound and count of each bucket.
+/// Flattens a histogram to its count and sum, followed by the lower bound, upper bound and count of each
+/// bucket.
 fn numbers_of(histogram: &Histogram) -> Vec<f64> {
     let bound = |index: i32| match usize::try_from(index) {
         _ if !histogram.uses_custom_buckets() => {
@@ -69,7 +70,7 @@ fn numbers_of(histogram: &Histogram) -> Vec<f64> {
         .collect()
 }
 
-/// A recorded sample or exemplar, in the form of [`described`].
+/// Converts a recorded sample or exemplar to the form of [`described`].
 fn expected(sample: &Value, default_ms: i64) -> Value {
     let pairs = sample["labels"].as_object().into_iter().flatten();
     let labels = Labels::from_pairs(pairs.map(|(name, value)| {

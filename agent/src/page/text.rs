@@ -1,4 +1,5 @@
-//! Both text formats, as strictly as Prometheus scrapes them. This runs for every scrape, so it only finds where each series ends.
+//! Parser for the Prometheus and OpenMetrics text formats, as strict as Prometheus. It runs for every scrape,
+//! so it only finds the end of each series and does not parse labels.
 
 use anyhow::{anyhow, ensure};
 use saturn_model::{Exemplar, Labels, TimestampMs};
@@ -36,7 +37,8 @@ pub(super) fn read(page: &mut Page, mut rest: &str, reading: Reading) -> anyhow:
     Ok(())
 }
 
-/// Free comments are no part of the shape: some have the time in them.
+/// Handles a comment line. Free-form comments are excluded from the shape, because some contain the current
+/// time.
 fn comment(page: &mut Page, line: &str) -> Result<(), &'static str> {
     let is_metadata = match line.as_bytes().first_chunk() {
         Some(b"# HELP " | b"# TYPE ") => true,
@@ -52,7 +54,7 @@ fn comment(page: &mut Page, line: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// A name with its labels, and what follows them.
+/// Splits off a metric name with its labels from the rest of the input.
 fn split_series(text: &str) -> Result<(&str, &str), &'static str> {
     let (bytes, mut at) = (text.as_bytes(), name_len(text));
     if !without_blanks(&text[at..]).starts_with('{') {
@@ -82,7 +84,7 @@ fn number(text: &str) -> Result<f64, &'static str> {
     }
 }
 
-/// ` VALUE` or ` VALUE SECONDS` of OpenMetrics.
+/// Parses ` VALUE` or ` VALUE SECONDS` in OpenMetrics.
 fn value_and_time(text: &str) -> Result<(f64, Option<i64>), &'static str> {
     let text = text.strip_prefix(' ').ok_or("expected a value")?;
     let Some((value, time)) = text.split_once(' ') else { return Ok((number(text)?, None)) };
@@ -102,7 +104,7 @@ fn exemplar(page: &Page, text: &str) -> Result<Exemplar, &'static str> {
     })
 }
 
-/// Takes a sample, and returns the text behind it.
+/// Parses a sample, and returns the rest of the input.
 fn sample<'a>(page: &mut Page, text: &'a str) -> Result<&'a str, &'static str> {
     let (series, rest) = split_series(text)?;
     let (numbers, behind) = first_line(rest);

@@ -1,4 +1,5 @@
-//! Finds the targets of a job. Each entry of each mechanism fills its own list; when it fails, its last known targets stay.
+//! Service discovery for a scrape job. Each configured discovery maintains its own target list, and keeps the
+//! last known targets when it fails.
 
 mod consul;
 mod dns;
@@ -28,15 +29,15 @@ use crate::page::layout::labels_of;
 use crate::page::sanitized;
 
 pub(crate) const ADDRESS: &str = "__address__";
-/// Between a watch that ended and the next one.
+/// The pause between the end of a watch and the next one.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
-/// A watch is renewed so often, because a dead connection is silent too.
+/// The interval at which a watch is renewed, because a dead connection looks like an idle one.
 const WATCH_FOR: Duration = Duration::from_mins(5);
 
-/// The targets of a job, before they are relabelled.
+/// The discovered targets of a job, before relabelling.
 #[derive(Default)]
 pub(crate) struct Found {
-    /// `None` until the first attempt is over.
+    /// The targets of each discovery; `None` until its first attempt has finished.
     lists: RefCell<BTreeMap<String, Option<Vec<Labels>>>>,
     pub(crate) changed: Notify,
 }
@@ -50,7 +51,7 @@ impl Found {
         self.lists.borrow().values().all(Option::is_some)
     }
 
-    /// Keeps the lists up to date, for ever.
+    /// Runs all discoveries of the job forever, and keeps the lists up to date.
     pub(crate) async fn follow(&self, job: &Job, health: &Health) {
         let mut all = Mechanisms { found: self, job, health, running: Vec::new() };
         all.sink("static_configs").set(of_groups(&job.static_configs, &[]));
@@ -97,7 +98,7 @@ impl<'a> Mechanisms<'a> {
     }
 }
 
-/// Where one entry of a mechanism puts its targets.
+/// The handle through which one discovery publishes its targets.
 struct Sink<'a> {
     found: &'a Found,
     health: &'a Health,
@@ -109,7 +110,7 @@ impl Sink<'_> {
         self.set_despite(targets, Ok(()));
     }
 
-    /// A part of them may be the last known ones.
+    /// Publishes targets together with an outcome. After an error, some of them may be the last known ones.
     fn set_despite(&self, targets: Vec<Labels>, outcome: anyhow::Result<()>) {
         if self.health.note(&self.subject, outcome).is_some() {
             self.health.set("sd_last_success_timestamp_seconds", (clock::now_ms() / 1000) as f64);
@@ -121,7 +122,7 @@ impl Sink<'_> {
         }
     }
 
-    /// Makes one attempt after the other, for ever. Those that fail in a row wait longer and longer.
+    /// Calls `attempt` in a loop forever, with exponential backoff after consecutive failures.
     async fn repeat(&self, pause: Duration, mut attempt: impl AsyncFnMut() -> anyhow::Result<()>) {
         let mut backoff = Duration::ZERO;
         loop {
@@ -153,7 +154,7 @@ fn of_groups(groups: &[Group], more: &[(&str, &str)]) -> Vec<Labels> {
     targets.collect()
 }
 
-/// The labels of a target while a mechanism collects them.
+/// Builds the `__meta_` labels of a target.
 #[derive(Clone)]
 struct Meta {
     mechanism: &'static str,
@@ -172,19 +173,19 @@ impl Meta {
         );
     }
 
-    /// Labels whose names begin alike, each from a place in an object.
+    /// Sets labels with a common prefix, each from a JSON pointer into `object`.
     fn copy(&mut self, start: &str, object: &Value, places: &[(&str, &str)]) {
         for (name, value) in places.iter().filter_map(|(name, place)| Some((name, object.pointer(place)?))) {
             self.set(&format!("{start}{name}"), text_of(value));
         }
     }
 
-    /// A label for each key of an object.
+    /// Sets one label for each key of `object`.
     fn copy_all(&mut self, start: &str, object: &Value) {
         entries(object).for_each(|(key, value)| self.set(&format!("{start}{key}"), text_of(value)));
     }
 
-    /// The target. The port may be empty.
+    /// Finishes the target with its address. The port may be empty.
     fn at(mut self, host: &str, port: &str) -> Labels {
         self.labels.insert(ADDRESS.into(), host_and_port(host, port).into());
         labels_of(&self.labels)
@@ -204,7 +205,7 @@ fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     object.as_object().into_iter().flatten()
 }
 
-/// The answer to a watch: a line of JSON for each event.
+/// The response stream of a watch, with one line of JSON per event.
 struct Events(Response, Vec<u8>);
 
 impl Events {

@@ -1,7 +1,9 @@
-//! The metrics of the host, under node_exporter's names. A collector is a function from files to lines of a page.
+//! Collects host metrics under node_exporter's names. Each collector is a function that reads kernel files
+//! and writes to an exposition.
 //!
-//! Collectors run one after the other: parallel reads of `/proc` slow the kernel down. What only changes with the host's configuration is read
-//! once a minute and repeated in each round, so the store gets every sample. So often the agent also looks for new devices and containers.
+//! Collectors run sequentially, because parallel reads of `/proc` slow the kernel down. Values that change
+//! only with the host's configuration are read once a minute and repeated in every collection, so that their
+//! series have no gaps. New devices and containers are detected at the same interval.
 
 mod containers;
 mod disks;
@@ -28,17 +30,18 @@ use crate::page::feed::Feed;
 use crate::page::layout::Pool;
 use files::{Files, Roots};
 
-/// A little less than a minute, so that it is every fourth round and not every fifth.
+/// Slightly less than a minute, so that the refresh happens at every fourth collection instead of every
+/// fifth.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(58);
 
-/// `None`: a file is missing or makes no sense.
+/// A collector. It returns `None` if a file is missing or malformed.
 type Collect = fn(&Files, &mut Page) -> Option<()>;
 
 fn nothing(_: &Files, _: &mut Page) -> Option<()> {
     Some(())
 }
 
-/// The collectors without a memory: their names, what they read in each round, and what once a minute.
+/// The stateless collectors: the name, the function for every collection, and the function for each refresh.
 const COLLECTORS: [(&str, Collect, Collect); 30] = [
     ("arp", network::arp, nothing),
     ("bonding", network::bonding, nothing),
@@ -72,12 +75,13 @@ const COLLECTORS: [(&str, Collect, Collect); 30] = [
     ("zfs", disks::zfs, nothing),
 ];
 
-/// See the module's description.
+/// Collects the metrics of the host, its processes and its containers.
 pub(crate) struct Host {
     config: Rc<Config>,
     pub(crate) files: Files,
     looked_at: Option<Instant>,
-    /// Of each collector: what it read at the last look, if it has ever found something on this host.
+    /// For each collector, the metrics from its last refresh. `None` if it has never found anything on this
+    /// host.
     slow: [Option<Page>; COLLECTORS.len()],
     cpus: kernel::Cpus,
     filesystems: filesystems::Filesystems,
@@ -85,7 +89,8 @@ pub(crate) struct Host {
     processes: processes::Processes,
     containers: containers::Containers,
     page: Page,
-    /// Of the host, its processes and its containers. The latter two change their series far more often.
+    /// The sources for the host, its processes and its containers. They are separate because the latter two
+    /// change their series far more often.
     feeds: [Feed; 3],
 }
 
@@ -159,7 +164,8 @@ impl Host {
         self.textfiles.collect(health);
     }
 
-    /// What is switched off gives an empty round, which ends its series.
+    /// Collects the host, process and container metrics. A disabled part gives an empty collection, which
+    /// ends its series.
     pub(crate) fn rounds(&mut self, time_ms: i64, pool: &Pool, health: &Health) -> [Round; 3] {
         if self.looked_at.is_none_or(|looked_at| looked_at.elapsed() > LOOK_AGAIN_AFTER) {
             self.look_again();

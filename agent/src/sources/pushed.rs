@@ -1,4 +1,5 @@
-//! What applications send to the agent: StatsD here, remote-write and OTLP in `gateway.rs`. Both keep their totals in `totals.rs`.
+//! Receives samples that applications push to the agent: StatsD here, and remote write and OTLP in
+//! `gateway.rs`. Both keep their running totals in `totals.rs`.
 
 mod gateway;
 mod totals;
@@ -61,7 +62,7 @@ pub(crate) async fn start(outlet: &Rc<Outlet>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The packets for a port that the kernel had no room for.
+/// The number of UDP packets for a port that the kernel dropped because the receive buffer was full.
 fn dropped_packets(address: SocketAddr) -> Option<f64> {
     let sockets =
         std::fs::read_to_string(if address.is_ipv4() { "/proc/net/udp" } else { "/proc/net/udp6" }).ok()?;
@@ -90,7 +91,7 @@ impl Pushed {
         }
     }
 
-    /// Samples that have their own times.
+    /// Submits samples that have their own timestamps.
     fn take(&self, points: Vec<(Series, Point)>, lane: Lane) {
         if !points.is_empty() {
             self.outlet
@@ -98,7 +99,8 @@ impl Pushed {
         }
     }
 
-    /// Counters end in `_total`, and all series name the host: its neighbours get the same lines.
+    /// Converts StatsD points to series. Counters get the suffix `_total`, and every series gets an
+    /// `instance` label, because other hosts receive the same lines.
     fn of_statsd(&self, points: &Points) -> impl Iterator<Item = (Series, Point)> {
         rounds::series_of(points).map(|(mut series, point)| {
             let mut labels = series.labels.to_builder();
@@ -122,7 +124,8 @@ impl Pushed {
         })
     }
 
-    /// Adds the lines of StatsD to the totals. It repeats its series itself until they were silent for five minutes.
+    /// Adds the aggregated StatsD values to the totals. The StatsD decoder itself repeats each series until
+    /// it has been idle for five minutes.
     fn flush(&self) {
         let mut points = room();
         self.statsd.borrow_mut().flush(&mut points).expect("the room has no limit");

@@ -1,4 +1,4 @@
-//! Scraping, as Prometheus does it: each job follows its discovery, and each target has a task.
+//! Prometheus-compatible scraping. Each job follows its service discovery, and each target has its own task.
 
 mod fetch;
 pub(crate) mod group;
@@ -22,9 +22,10 @@ use group::Group;
 use scraper::Scraper;
 use target::Target;
 
-/// Changes of discovery are collected for so long.
+/// The minimum interval between applying service discovery updates.
 const SETTLE: Duration = Duration::from_secs(5);
-/// Scrapes begin at so many moments of an interval. A few at a time cost less than each alone, because waking up is expensive.
+/// The number of start offsets within a scrape interval. Starting a few scrapes together is cheaper than
+/// waking up for each one.
 const SLOTS: u64 = 100;
 const SERIES_MAX: usize = 100_000;
 
@@ -53,18 +54,18 @@ pub(crate) fn start(outlet: &Rc<Outlet>) {
     });
 }
 
-/// What the targets of a job share.
+/// The state that the targets of a job share.
 struct Running {
     outlet: Rc<Outlet>,
     group: Rc<Group>,
-    /// The place of the job in the configuration.
+    /// The index of the job in the configuration.
     at: usize,
     client: Client,
     accept: String,
     targets: Cell<usize>,
 }
 
-/// By the id of each target: the task that scrapes it or, once it is gone, ends its series.
+/// For each target id, the task that scrapes the target or, once it is gone, ends its series.
 type Tasks = HashMap<u64, (Option<Rc<Target>>, AbortHandle)>;
 
 impl Running {
@@ -90,7 +91,8 @@ impl Running {
         tokio::join!(found.follow(self.job(), &self.outlet.health), applying);
     }
 
-    /// The targets by their ids. One that keeps its labels keeps its id, and so its series, when its address changes.
+    /// Relabels the discovered targets and assigns their ids. A target whose labels are unchanged keeps its
+    /// id, and therefore its series, when its address changes.
     fn wanted(&self, found: &Found) -> HashMap<u64, Target> {
         let (job, mut targets, mut outcome) = (self.job(), std::collections::BTreeSet::new(), Ok(()));
         for discovered in found.targets() {
@@ -116,7 +118,7 @@ impl Running {
             task.abort();
             self.forget(*id, &gone);
             let (id, time_ms) = (*id, self.schedule(*id, &gone).next_after(clock::now_ms()));
-            // It may come back.
+            // Delay the stale markers, because the target may come back.
             *task = self.outlet.spawn(async move |outlet| {
                 tokio::time::sleep(gone.interval.0.mul_f64(2.1)).await;
                 outlet.end(id, time_ms);
@@ -136,7 +138,8 @@ impl Running {
         self.outlet.health.forget(&self.subject(target));
     }
 
-    /// A target keeps its second when another agent of the group takes it over.
+    /// The scrape schedule of a target. It is the same on all agents of a group, so the target keeps its
+    /// offset when another agent takes over.
     fn schedule(&self, id: u64, target: &Target) -> Schedule {
         let settings = &self.outlet.config.agent;
         let seed = hash(&[settings.group.as_ref().map_or(&settings.instance, |group| &group.name)]);

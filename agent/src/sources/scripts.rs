@@ -1,6 +1,6 @@
-//! Programs on a schedule: the scripts of `agent.exec`, and `systemctl` for failed units.
+//! Runs programs on a schedule: the scripts in `agent.exec`, and `systemctl` to find failed units.
 //!
-//! There is no shell. Each run has a process group of its own, which is killed at its end.
+//! No shell is involved. Each run gets its own process group, which is killed when the run ends.
 
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
@@ -44,7 +44,7 @@ impl Drop for Group {
 }
 
 async fn output_of(command: &mut Command, timeout: Duration) -> anyhow::Result<(ExitStatus, Vec<u8>)> {
-    // The agent's own environment may hold its key.
+    // Clear the environment, because it may contain the agent's API key.
     command.env_clear().env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
     let mut child = command
         .stdin(Stdio::null())
@@ -53,7 +53,7 @@ async fn output_of(command: &mut Command, timeout: Duration) -> anyhow::Result<(
         .spawn()
         .context("cannot start it")?;
     let group = Group(child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("it has no pid")?);
-    // It may have ended already.
+    // Errors are ignored, because the process may have exited already.
     let _ = rustix::process::setpriority_pgrp(Some(group.0), NICE);
     let _ = rustix::process::prlimit(
         Some(group.0),
@@ -102,7 +102,7 @@ async fn run(script: &Script) -> anyhow::Result<Page> {
     page.series(Reading::default()).1.map(|()| page)
 }
 
-/// The state of a check, and its performance data: `TEXT | 'label'=VALUE[UNIT];...`.
+/// Parses the state of a Nagios check and its performance data: `TEXT | 'label'=VALUE[UNIT];...`.
 fn nagios(page: &mut Page, name: &str, state: i32, output: &str) {
     page.put(&["nagios_state"], &[("name", name)], f64::from(state));
     for (_, mut rest) in output.lines().filter_map(|line| line.split_once('|')) {
@@ -158,7 +158,8 @@ async fn repeat(outlet: &Outlet, script: &Script) {
     }
 }
 
-/// Only these, and once a minute: the states of all units cost systemd seconds on a large host.
+/// Reports only the failed systemd units, once a minute. Listing the states of all units takes systemd
+/// seconds on a large host.
 async fn failed_units(outlet: Rc<Outlet>) {
     let instance = &outlet.config.agent.instance;
     let (mut schedule, mut feed) = (

@@ -1,6 +1,7 @@
-//! The dictionaries of regular rounds, a file each, and a link from each source to its latest one.
+//! Stores the dictionaries of regular collections, one file each, with a symlink from each source to its
+//! latest dictionary.
 //!
-//! By these links the agent knows after a restart which series have vanished meanwhile.
+//! After a restart, the symlinks tell the agent which series have disappeared in the meantime.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -23,14 +24,14 @@ pub(super) fn unpack(packed: &[u8]) -> Option<Arc<Dictionary>> {
 
 struct Source {
     id: u128,
-    /// `None` until it has a round in this run.
+    /// `None` until the source produces a collection in this run.
     dictionary: Option<Arc<Dictionary>>,
     rounds: u8,
 }
 
 pub(super) struct Dictionaries {
     folder: PathBuf,
-    /// Their sizes.
+    /// The size of each dictionary file, by id.
     files: HashMap<u128, usize>,
     sources: HashMap<u64, Source>,
 }
@@ -83,7 +84,7 @@ impl Dictionaries {
         self.sources.get(&source).map(|known| known.id)
     }
 
-    /// The sources of earlier runs that have had no round in this one.
+    /// The sources from earlier runs that have produced no collection in this run.
     pub(super) fn unclaimed(&self) -> Vec<u64> {
         self.sources
             .iter()
@@ -92,7 +93,8 @@ impl Dictionaries {
             .collect()
     }
 
-    /// Notes a regular round. Returns its number, and how many bytes were written for it.
+    /// Records a regular collection. Returns its sequence number, and the number of bytes written for its
+    /// dictionary.
     pub(super) fn note(&mut self, source: u64, dictionary: &Arc<Dictionary>) -> (u8, usize) {
         let id = dictionary.id();
         let rounds = self.sources.get(&source).map_or(0, |known| known.rounds.wrapping_add(1));
@@ -103,7 +105,8 @@ impl Dictionaries {
         }
         let _ = std::fs::remove_file(self.link(source));
         let _ = std::os::unix::fs::symlink(format!("../dictionaries/{id:032x}"), self.link(source));
-        // A power cut may have torn the file of an earlier run. Without a file, records carry the dictionary themselves.
+        // Verify an existing file, because a power cut may have corrupted it. Without a file, each record
+        // embeds the dictionary.
         if self.has_file(id) && saved::read(&self.file(id)).is_some() {
             return (rounds, 0);
         }
@@ -124,7 +127,7 @@ impl Dictionaries {
         }
     }
 
-    /// Removes the files that neither a source nor a segment needs.
+    /// Removes the files that no source or segment refers to.
     pub(super) fn sweep(&mut self, is_in_segment: impl Fn(&u128) -> bool) {
         let latest: std::collections::HashSet<_> = self.sources.values().map(|known| known.id).collect();
         let unused: Vec<_> =

@@ -1,29 +1,31 @@
-//! One round in a segment. `docs/data-format.md` has the bytes.
+//! Encodes one collection as a record in a segment. `docs/data-format.md` describes the format.
 
 use saturn_model::varint::{put_varint, take_varint};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Begins each record, so that a reader finds the next one after damage. The second byte is the version.
+/// The magic bytes at the start of each record, which let a reader resynchronise after corruption. The second
+/// byte is the version.
 const MARK: [u8; 2] = [0xa7, 1];
-/// The one byte that changes after a record was written. The checksum leaves it out.
+/// The offset of the state byte, the only byte that changes after a record is written. It is excluded from
+/// the checksum.
 pub(super) const STATE_AT: u64 = 2;
-/// Any other state means that the record waits.
+/// The state of a delivered record. Any other value means that the record is pending.
 pub(super) const DELIVERED: u8 = 0xd1;
 const HEADER_BYTES: usize = 11;
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Record<'a> {
     pub(super) source: u64,
-    /// Counts the regular rounds of its source; `None` for all others.
+    /// The sequence number among the source's regular collections; `None` for other collections.
     pub(super) number: Option<u8>,
     pub(super) samples: u32,
     pub(super) dictionary_id: u128,
-    /// Compressed; empty if it has a file.
+    /// The compressed dictionary; empty if it is stored in its own file.
     pub(super) dictionary: &'a [u8],
     pub(super) row: &'a [u8],
 }
 
-/// A record, and where it is in its segment.
+/// A decoded record with its position in the segment.
 pub(super) struct Found<'a> {
     pub(super) record: Record<'a>,
     pub(super) range: std::ops::Range<usize>,
@@ -46,7 +48,7 @@ impl<'a> Record<'a> {
         [&MARK[..], &[0], &(body.len() as u32).to_le_bytes(), &checksum(&body), &body].concat()
     }
 
-    /// The record that begins there, if it is whole.
+    /// Decodes the record at `start`, if it is intact.
     pub(super) fn at(bytes: &'a [u8], start: usize) -> Option<Found<'a>> {
         let ([state, len @ ..], rest) = bytes[start..].strip_prefix(&MARK)?.split_first_chunk::<5>()?;
         let (sum, rest) = rest.split_first_chunk()?;
@@ -64,7 +66,7 @@ impl<'a> Record<'a> {
         })
     }
 
-    /// All records that are whole.
+    /// Iterates over all intact records.
     pub(super) fn all(bytes: &'a [u8]) -> impl Iterator<Item = Found<'a>> {
         let first_from = |from: usize| (from..bytes.len()).find_map(|start| Self::at(bytes, start));
         std::iter::successors(first_from(0), move |before| first_from(before.range.end))

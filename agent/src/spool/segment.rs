@@ -1,4 +1,4 @@
-//! One file of records, and which of them wait.
+//! A spool segment: one file of records, with an index of their delivery states.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -11,14 +11,14 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use super::record::{DELIVERED, Record, STATE_AT};
 use crate::clock;
 
-/// A record counts as at least so many bytes. That bounds the memory of all slots.
+/// The minimum size that is counted for a record. This bounds the memory of the record index.
 const RECORD_BYTES_MIN: usize = 256;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum State {
-    /// For the replay lane.
+    /// Waiting for the replay queue.
     Waiting,
-    /// A lane has it.
+    /// Leased to a queue.
     Taken,
     Done,
 }
@@ -32,15 +32,17 @@ pub(super) struct Slot {
 
 #[derive(Default)]
 pub(super) struct Segment {
-    /// `None`: it is in memory, because the disk takes nothing.
+    /// `None` if the segment is in memory because the disk is unusable.
     pub(super) path: Option<PathBuf>,
-    /// While records are appended, and always in memory.
+    /// The open file. A disk segment keeps it only while records are appended; an in-memory segment always
+    /// does.
     file: Option<File>,
     len: usize,
     pub(super) slots: Vec<Slot>,
-    /// Those that have files of their own.
+    /// The ids of the dictionary files that the records refer to.
     pub(super) dictionaries: HashSet<u128>,
-    /// Every round is still there whose number is a multiple of 2 to this power.
+    /// The number of times that the segment was thinned. It keeps the collections whose sequence number is a
+    /// multiple of 2 to this power.
     pub(super) thinned: u32,
     pub(super) began_ms: i64,
     pub(super) written_ms: i64,
@@ -55,7 +57,7 @@ impl Segment {
         Ok(Self { path, file: Some(file), began_ms: clock::now_ms(), ..Self::default() })
     }
 
-    /// One of an earlier run, and how many of its bytes are damaged.
+    /// Opens a segment from an earlier run, and returns it with the number of corrupt bytes.
     pub(super) fn open(path: PathBuf) -> io::Result<(Self, usize)> {
         let (bytes, written_ms) = (std::fs::read(&path)?, clock::unix_ms(path.metadata()?.modified()?));
         let mut segment =
@@ -80,7 +82,7 @@ impl Segment {
         self.dictionaries.extend(record.dictionary.is_empty().then_some(record.dictionary_id));
     }
 
-    /// Takes no more records.
+    /// Closes the segment for appends.
     pub(super) fn close(&mut self) {
         self.file.take_if(|_| self.path.is_some());
         self.slots.shrink_to_fit();
@@ -108,7 +110,7 @@ impl Segment {
         }
     }
 
-    /// Returns the place of its slot.
+    /// Appends a record and returns its index.
     pub(super) fn append(&mut self, record: &Record<'_>, state: State) -> io::Result<usize> {
         let bytes = record.to_bytes();
         self.with_file(|file| file.write_all_at(&bytes, self.len as u64))?;
@@ -125,12 +127,12 @@ impl Segment {
 
     pub(super) fn finish(&mut self, slot: usize) {
         self.slots[slot].state = State::Done;
-        // If this fails, the round is sent again after a restart.
+        // If this write fails, the collection is sent again after a restart.
         let _ = self
             .with_file(|file| file.write_all_at(&[DELIVERED], u64::from(self.slots[slot].start) + STATE_AT));
     }
 
-    /// Keeps every second of the regular rounds of each source. No lane may have one of its records.
+    /// Keeps every second regular collection of each source. No record may be leased to a queue.
     pub(super) fn thin(&mut self) -> io::Result<()> {
         self.thinned += 1;
         let mut new = Self::create(self.path.as_ref().map(|path| path.with_file_name("thinned")))?;

@@ -1,4 +1,4 @@
-//! The spool through restarts, overflow and a disk that takes nothing.
+//! Tests of the spool under restarts, overflow and disk failure.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ fn open(path: &Path) -> Spool {
     Spool::open(settings(path), Rc::default())
 }
 
-/// Its series changes now and then.
+/// Appends a collection whose series changes every 50 ms.
 fn append(spool: &mut Spool, time_ms: i64) -> Ticket {
     let labels = Labels::from_pairs([("__name__", &format!("m{}", time_ms / 50)[..])]).expect("valid");
     spool

@@ -1,4 +1,4 @@
-//! The services in Consul's catalog, with their health.
+//! Consul service discovery: the services in the catalog, with their health status.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Records of DNS. A name that does not exist has no targets; any other failure keeps those that it had.
+//! DNS service discovery. A name that does not exist has no targets. After any other failure, the name keeps
+//! its previous targets.
 
 use std::time::Duration;
 

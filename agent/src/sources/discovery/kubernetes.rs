@@ -1,4 +1,5 @@
-//! Lists and watches the objects that a role needs. `roles.rs` makes targets of them.
+//! Kubernetes service discovery: lists and watches the objects that a role needs. `roles.rs` converts them to
+//! targets.
 
 mod roles;
 
@@ -19,7 +20,8 @@ use crate::config::units::Address;
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Objects by their kind, namespace and name. They are kept as text, which takes far less memory.
+/// A cache of objects by kind, namespace and name. They are stored as JSON strings, which take far less
+/// memory than parsed values.
 #[derive(Default)]
 struct Objects(BTreeMap<(Role, String, String), Box<str>>);
 
@@ -45,7 +47,7 @@ impl Objects {
     }
 }
 
-/// The objects of one kind in one namespace; in all, if that is empty.
+/// The objects of one kind in one namespace, or in all namespaces if `namespace` is empty.
 struct Collection {
     kind: Role,
     namespace: String,
@@ -118,11 +120,11 @@ struct Mirror {
 }
 
 impl Mirror {
-    /// Returns the version of the list.
+    /// Lists the objects of a scope into the cache, and returns the resource version.
     async fn list(&self, Collection { kind, namespace, address }: &Collection) -> anyhow::Result<String> {
         let (mut listed, mut next) = (Objects::default(), String::new());
         loop {
-            // The server's cache answers a selector cheaply, but cannot cut a long list into pages.
+            // The API server's cache serves selectors cheaply, but cannot paginate a long list.
             let version = if next.is_empty() && address.0.query().is_some() { "0" } else { "" };
             let request = self
                 .client
@@ -152,7 +154,7 @@ impl Mirror {
         }
     }
 
-    /// Returns only with an error.
+    /// Watches a scope. Returns only on an error.
     async fn watch(&self, collection: &Collection, mut version: String) -> anyhow::Result<()> {
         loop {
             let address = collection.address.clone().with(&[

@@ -1,4 +1,4 @@
-//! Groups of targets that somebody has written down: in files, behind an address of HTTP, or in the keys of etcd.
+//! File, HTTP and etcd service discovery, which all read lists of target groups.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use super::{Events, Sink, WATCH_FOR, WATCH_PAUSE, items, of_groups};
 use crate::client::{self, Client, text_of};
 use crate::config::discovery::{Etcd, Files, Group, List};
 
-/// So often the times of files are compared.
+/// The interval at which files are checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 fn read_file(path: &Path) -> anyhow::Result<Vec<Labels>> {
@@ -68,7 +68,8 @@ pub(super) async fn http(settings: &List, sink: Sink<'_>) {
     sink.repeat(interval, attempt).await;
 }
 
-/// By the JSON gateway of version 3. Any event of the watch, also that its revision was compacted, leads to a new list.
+/// Discovers targets through etcd's v3 JSON gateway. Any watch event, including a compacted revision,
+/// triggers a new listing.
 pub(super) async fn etcd(settings: &Etcd, sink: Sink<'_>) {
     let (client, mut endpoints) = (Client::new(&settings.http), settings.endpoints.iter().cycle());
     let (key, range_end) = (

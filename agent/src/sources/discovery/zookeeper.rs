@@ -1,6 +1,7 @@
-//! Serversets and Nerve: members as JSON in the nodes of ZooKeeper.
+//! Serverset and Nerve service discovery, whose members are stored as JSON in ZooKeeper nodes.
 //!
-//! It speaks the three requests that it needs itself (`zookeeper.jute`): the crates for ZooKeeper bring a second runtime.
+//! The three required requests (`zookeeper.jute`) are implemented here, because the ZooKeeper crates bring a
+//! second async runtime.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const EXISTS: i32 = 3;
 const GET_DATA: i32 = 4;
 const GET_CHILDREN: i32 = 8;
 const NO_NODE: i32 = -101;
-/// What a message of a watch has instead of the number of a request.
+/// The request id that marks a message as a watch event.
 const EVENT: i32 = -1;
 const SESSION_MS: i32 = 30_000;
 
@@ -69,7 +70,7 @@ impl Session {
             timeout: limit,
             has_changed: false,
         };
-        // Version and last transaction, timeout, session, password.
+        // Protocol version and last transaction id, timeout, session id, password.
         let greeting = [&[0; 12][..], &SESSION_MS.to_be_bytes(), &[0; 8], &with_length(&[0; 16])].concat();
         session.stream.write_all(&with_length(&greeting)).await?;
         session.receive().await?;
@@ -84,7 +85,7 @@ impl Session {
         Ok(message.into())
     }
 
-    /// Reads something of a node, if there is that node, and watches it.
+    /// Runs a read operation on a node and sets a watch. Returns `None` if the node does not exist.
     async fn ask(&mut self, operation: i32, path: &str) -> anyhow::Result<Option<Bytes>> {
         let request =
             [&1_i32.to_be_bytes()[..], &operation.to_be_bytes(), &with_length(path.as_bytes()), &[1]]
@@ -101,7 +102,7 @@ impl Session {
         }
     }
 
-    /// The nodes at and below some paths that hold JSON.
+    /// Returns the nodes at and below `paths` that contain JSON.
     async fn members(&mut self, mut paths: Vec<String>) -> anyhow::Result<Vec<(String, Value)>> {
         let mut members = Vec::new();
         while let Some(path) = paths.pop() {
@@ -143,7 +144,7 @@ pub(super) async fn follow(settings: &ZooKeeper, sink: Sink<'_>, target: fn(&str
             );
             while !std::mem::take(&mut session.has_changed) {
                 tokio::time::sleep(WATCH_PAUSE).await;
-                // Any request keeps the session alive, and events come before its answer.
+                // Any request keeps the session alive, and pending events arrive before its response.
                 session.ask(EXISTS, "/").await?;
             }
         }

@@ -1,4 +1,5 @@
-//! Containers by their control groups, version 2 or 1, under the names of cAdvisor. Their own names come from the files of their runtime.
+//! Collects container metrics from cgroups v2 or v1, under cAdvisor's names. Container names come from the
+//! files of the container runtime.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -11,14 +12,16 @@ use crate::clock;
 use crate::page::Page;
 
 const CGROUPS: &str = "sys/fs/cgroup/";
-/// Where Docker, containerd and CRI-O or Podman describe a container, before and behind its id.
+/// The paths of the container descriptions of Docker, containerd, and CRI-O or Podman, as prefix and suffix
+/// around the container id.
 const DESCRIPTIONS: [(&str, &str); 4] = [
     ("var/lib/docker/containers/", "/config.v2.json"),
     ("run/containerd/io.containerd.runtime.v2.task/k8s.io/", "/config.json"),
     ("run/k3s/containerd/io.containerd.runtime.v2.task/k8s.io/", "/config.json"),
     ("var/lib/containers/storage/overlay-containers/", "/userdata/config.json"),
 ];
-/// Labels, and the annotations of containerd and of the others that have them, without `io.kubernetes.`.
+/// Each label with its annotation keys in containerd and in the other runtimes, without the `io.kubernetes.`
+/// prefix.
 const ANNOTATIONS: [(&str, [&str; 2]); 4] = [
     ("image", ["cri.image-name", "cri-o.ImageName"]),
     ("namespace", ["cri.sandbox-namespace", "pod.namespace"]),
@@ -26,7 +29,7 @@ const ANNOTATIONS: [(&str, [&str; 2]); 4] = [
     ("container", ["cri.container-name", "container.name"]),
 ];
 
-/// Of a control group such as `docker-ID.scope` or `ID`.
+/// Extracts the container id from a cgroup name such as `docker-ID.scope` or `ID`.
 pub(super) fn container_id(name: &str) -> Option<&str> {
     let id = name.trim_end_matches(".scope").rsplit(['-', ':']).next()?;
     (id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) && !name.contains("conmon"))
@@ -41,7 +44,7 @@ struct Container {
 #[derive(Default)]
 pub(super) struct Containers {
     is_version_1: bool,
-    /// By the paths of their control groups.
+    /// The containers by cgroup path.
     known: BTreeMap<String, Container>,
 }
 
@@ -65,7 +68,7 @@ fn labels_of(roots: &Roots, path: &str, id: &str) -> BTreeMap<&'static str, Stri
 }
 
 impl Containers {
-    /// Looks which there are.
+    /// Rescans the cgroup tree for containers.
     pub(super) fn find(&mut self, roots: &Roots) {
         self.is_version_1 = roots.path("sys/fs/cgroup/memory/memory.usage_in_bytes").exists();
         let top = if self.is_version_1 { "memory" } else { "." };
@@ -80,7 +83,7 @@ impl Containers {
                 };
                 self.known.insert(path.clone(), before.remove(&path).unwrap_or_else(new));
             } else if found.nlink() != 2 {
-                // With two links it has no folder in it, only dozens of files.
+                // A directory with two links has no subdirectories, so skip listing its dozens of files.
                 let below = folder
                     .read_dir()
                     .into_iter()
@@ -108,7 +111,7 @@ impl Containers {
     }
 }
 
-/// One container while it is read. Pairs are for version 2 and version 1.
+/// Reads the cgroup of one container. Pairs of values are for cgroups v2 and v1, in that order.
 struct Group<'a> {
     files: &'a Files,
     page: &'a mut Page,
@@ -131,7 +134,7 @@ impl Group<'_> {
         self.page.put(&["container_", name], &[&self.labels, more].concat(), value);
     }
 
-    /// `None`: the container is gone.
+    /// Collects the memory metrics. Returns `None` if the container is gone.
     fn memory(&mut self) -> Option<()> {
         let (usage, stat) =
             (number(&self.read(["memory.current", "memory.usage_in_bytes"]))?, self.read(["memory.stat"; 2]));
@@ -207,12 +210,13 @@ impl Group<'_> {
         }
     }
 
-    /// The containers of a pod share their network. Only its sandbox, which has no such label, counts it.
+    /// Collects the network metrics. The containers of a pod share their network, so only the pod's sandbox
+    /// container reports it.
     fn network(&mut self) -> Option<()> {
         if self.labels.iter().any(|(name, value)| *name == "container" && *value != "POD") {
             return None;
         }
-        // These are not held open: that would keep the network namespace alive.
+        // These files are not kept open, because that would keep the network namespace alive.
         let pids = self
             .files
             .roots

@@ -1,11 +1,11 @@
-//! Block devices, RAID and ZFS pools.
+//! Collectors for block devices, software RAID and ZFS pools.
 
 use super::files::{Files, number, words};
 use crate::page::Page;
 
 const SECTOR: f64 = 512.0;
 const MS: f64 = 0.001;
-/// The columns of `/proc/diskstats` behind the device. Old kernels lack the last ones.
+/// The columns of `/proc/diskstats` after the device name. Old kernels lack the last ones.
 const COLUMNS: [(&str, f64); 17] = [
     ("reads_completed_total", 1.0),
     ("reads_merged_total", 1.0),
@@ -26,7 +26,7 @@ const COLUMNS: [(&str, f64); 17] = [
     ("flush_requests_time_seconds_total", MS),
 ];
 
-/// Partitions, and what is no disk: `^(z?ram|loop|fd|(h|s|v|xv)d[a-z]|nvme\d+n\d+p)\d+$`.
+/// Whether a device is a partition or not a real disk: `^(z?ram|loop|fd|(h|s|v|xv)d[a-z]|nvme\d+n\d+p)\d+$`.
 fn is_left_out(device: &str) -> bool {
     let stem = device.trim_end_matches(|last: char| last.is_ascii_digit());
     stem != device

@@ -1,6 +1,8 @@
-//! The files of the kernel. They stay open: finding and opening one costs more than reading it.
+//! Reads kernel files through a cache of open file handles, because opening such a file costs more than
+//! reading it.
 //!
-//! Paths begin with `proc/`, `sys/` or another folder of the host's root, and come in parts, so that a round makes few strings.
+//! Paths start with `proc/`, `sys/` or another directory of the host's root. They are passed in parts, to
+//! avoid allocating many strings per collection.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -12,7 +14,7 @@ use foldhash::HashMap;
 
 use crate::saved;
 
-/// Each takes a page of the kernel's memory.
+/// Maximum number of open files. Each one takes a page of kernel memory.
 const HELD_MAX: usize = 512;
 
 /// Where the host's folders are.
@@ -32,7 +34,7 @@ pub(crate) struct Roots {
     udev: Option<PathBuf>,
 }
 
-/// The agent changes its working directory later.
+/// Makes a path absolute, because the agent changes its working directory later.
 fn absolute(path: &str) -> std::io::Result<PathBuf> {
     std::path::absolute(path)
 }
@@ -45,7 +47,7 @@ impl Roots {
         moved.unwrap_or_else(|| self.fs.join(path.trim_start_matches('/')))
     }
 
-    /// A file that is not read again soon, without blanks at its ends.
+    /// Reads a file without keeping it open, and trims the content.
     pub(crate) fn read(&self, path: &str) -> Option<String> {
         content(&File::open(self.path(path)).ok()?)
     }
@@ -56,7 +58,8 @@ fn content(file: &File) -> Option<String> {
     loop {
         let len = file.read_at(&mut buffer, bytes.len() as u64).ok()?;
         bytes.extend_from_slice(&buffer[..len]);
-        // The kernel gives whole lines, as many as fit into a page. So little is a file of one value.
+        // The kernel returns as many whole lines as fit in a page, so a read this short is a complete
+        // single-value file.
         if len == 0 || bytes.len() < 24 {
             let text = bytes.trim_ascii();
             return Some(
@@ -68,12 +71,12 @@ fn content(file: &File) -> Option<String> {
 }
 
 struct Held {
-    /// `None`: it is not there.
+    /// `None` if the file does not exist.
     file: Option<File>,
     is_used: bool,
 }
 
-/// See the module's description.
+/// A cache of open kernel files and directory listings.
 pub(crate) struct Files {
     pub(crate) roots: Roots,
     held: RefCell<HashMap<String, Held>>,
@@ -85,7 +88,8 @@ impl Files {
         Self { roots: roots.clone(), held: RefCell::default(), folders: RefCell::default() }
     }
 
-    /// Forgets what folders have and which files are missing, and closes those that nobody has read since the last time.
+    /// Clears the cached directory listings and missing files, and closes the files that were not read since
+    /// the last refresh.
     pub(super) fn look_again(&self) {
         self.folders.borrow_mut().clear();
         self.held.borrow_mut().retain(|_, held| std::mem::take(&mut held.is_used) && held.file.is_some());
@@ -98,7 +102,7 @@ impl Files {
             if let Some(text) = content(held.file.as_ref()?) {
                 return Some(text);
             }
-            // Its device is gone, and another may have its name.
+            // Reopen the file: its device is gone, and another may have taken its name.
             all.remove(&path);
         }
         let file = File::open(self.roots.path(&path)).ok();
@@ -118,7 +122,7 @@ impl Files {
         text.strip_prefix("0x").map_or_else(|| number(&text), hexadecimal)
     }
 
-    /// The names in a folder, sorted.
+    /// The sorted names in a directory.
     pub(super) fn list(&self, path: &[&str]) -> Rc<[String]> {
         let mut folders = self.folders.borrow_mut();
         Rc::clone(
@@ -128,7 +132,8 @@ impl Files {
         )
     }
 
-    /// Of the entries of a folder that are a word and a number: the number, and the path with a slash at its end.
+    /// Lists the entries of a directory whose name is `word` followed by a number. Returns each number with
+    /// the entry's path, which ends in a slash.
     pub(super) fn numbered(&self, folder: &str, word: &str) -> Vec<(String, String)> {
         let names = self.list(&[folder]);
         let numbers = names
@@ -153,7 +158,7 @@ pub(crate) fn words(line: &str) -> Vec<&str> {
     words
 }
 
-/// The number that follows a key at the beginning of a line.
+/// The number that follows `key` at the start of a line.
 pub(crate) fn field(text: &str, key: &str) -> Option<f64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix([' ', ':']))?;
     number(rest.split_ascii_whitespace().next()?)

@@ -1,4 +1,5 @@
-//! Space and inodes of each mount. `statfs` on a dead NFS or FUSE mount never returns, so these are asked on other threads.
+//! Collects space and inode usage for each mount. `statfs` never returns on a dead NFS or FUSE mount, so such
+//! mounts are queried on separate threads.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -8,14 +9,14 @@ use std::time::{Duration, Instant};
 use super::files::Files;
 use crate::page::Page;
 
-/// As in node_exporter.
+/// The same exclusions as in node_exporter.
 const TYPES_LEFT_OUT: &str = "autofs binfmt_misc bpf cgroup cgroup2 configfs debugfs devpts devtmpfs erofs fusectl \
     hugetlbfs iso9660 mqueue nsfs overlay proc procfs pstore rpc_pipefs securityfs selinuxfs squashfs sysfs tracefs";
 const FOLDERS_LEFT_OUT: [&str; 6] =
     ["/dev", "/proc", "/sys", "/run/credentials/", "/var/lib/docker/", "/var/lib/containers/storage/"];
-/// These answer from the kernel's memory.
+/// File system types whose `statfs` is served from kernel memory and cannot hang.
 const LOCAL_TYPES: [&str; 8] = ["ext2", "ext3", "ext4", "xfs", "btrfs", "tmpfs", "ramfs", "vfat"];
-/// So long a round waits for another thread. An answer that comes later is used by the next round.
+/// How long a collection waits for the `statfs` thread. A later result is used by the next collection.
 const PATIENCE: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const NAMES: [&str; 5] = ["size_bytes", "free_bytes", "avail_bytes", "files", "files_free"];
@@ -29,7 +30,7 @@ fn statfs(path: &Path) -> Figures {
     Some([size, free, available, found.f_files as f64, found.f_ffree as f64])
 }
 
-/// A mount that may hang. It has one call under way at most.
+/// A mount whose `statfs` may hang. At most one call is in flight.
 #[derive(Default)]
 struct Remote {
     call: Option<(mpsc::Receiver<Figures>, Instant)>,
@@ -62,9 +63,9 @@ struct Mount {
 
 #[derive(Default)]
 pub(super) struct Filesystems {
-    /// The text that `mounts` is from.
+    /// The `mountinfo` content from which `mounts` was parsed.
     table: String,
-    /// By mount point and device.
+    /// The mounts by mount point and device.
     mounts: BTreeMap<(String, String), Mount>,
     remotes: HashMap<String, Remote>,
 }
@@ -93,7 +94,7 @@ impl Filesystems {
             (self.mounts, self.table) = (table.lines().filter_map(mount).collect(), table);
             let far = self.mounts.iter().filter(|(_, mount)| !LOCAL_TYPES.contains(&&mount.kind[..]));
             let far: Vec<_> = far.map(|((point, _), _)| point).collect();
-            // The way to a local mount may lead through a remote one.
+            // The path to a local mount may pass through a remote one.
             let below = self
                 .mounts
                 .keys()

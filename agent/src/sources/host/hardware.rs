@@ -1,4 +1,4 @@
-//! Sensors, memory errors, CPU frequencies, and what the firmware says.
+//! Collectors for sensors, memory errors, CPU frequencies and firmware information.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,15 @@ use crate::page::{Page, sanitized};
 const HWMON: &str = "sys/class/hwmon/";
 const SENSORS: [&str; 10] =
     ["in", "cpu", "fan", "pwm", "temp", "curr", "power", "energy", "humidity", "intrusion"];
-/// Reading a frequency interrupts its core.
+/// Frequencies are skipped on hosts with more CPUs than this, because reading one interrupts its core.
 const CPUS_WITH_FREQUENCIES_MAX: usize = 64;
 
 fn cleaned(name: &str) -> String {
     name.to_lowercase().split(':').map(sanitized).collect::<Vec<_>>().join(":").trim_matches('_').to_owned()
 }
 
-/// The folders of hwmon change their numbers at a reboot, so a chip is named by its device if it has one.
+/// Names a chip after its device, if it has one, because the numbers of hwmon directories change across
+/// reboots.
 fn chip_of(files: &Files, folder: &str) -> String {
     let of_device = || {
         let device = files.roots.path(&[HWMON, folder, "/device"].concat()).canonicalize().ok()?;
@@ -46,7 +47,7 @@ pub(super) fn hwmon(files: &Files, page: &mut Page) -> Option<()> {
     Some(())
 }
 
-/// One file such as `temp1_crit`.
+/// Collects one sensor file, such as `temp1_crit`.
 fn sensor(files: &Files, page: &mut Page, chip: &str, path @ [folder, file]: [&str; 2]) -> Option<()> {
     let (sensor, property) = file.split_once('_').unwrap_or((file, ""));
     let kind =

@@ -1,4 +1,4 @@
-//! CPU time, memory, load and pressure.
+//! Collectors for CPU time, memory, load and pressure.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,8 @@ const MODES: [&str; 10] =
 const IDLE: usize = 3;
 const FIRST_OF_GUESTS: usize = 8;
 
-/// The highest ticks of each CPU. Those of the kernel go back a little now and then, which a query would take for a reset.
+/// The highest tick counts seen for each CPU. The kernel's counters sometimes go back slightly, which a query
+/// would treat as a counter reset.
 #[derive(Default)]
 pub(super) struct Cpus(HashMap<u32, [f64; MODES.len()]>);
 
@@ -106,7 +107,7 @@ pub(super) fn pressure(files: &Files, page: &mut Page) -> Option<()> {
     Some(())
 }
 
-/// Whether tasks waited for some resource in over a fifth of the last ten seconds.
+/// Whether tasks were stalled on any resource for more than a fifth of the last ten seconds.
 pub(super) fn is_under_pressure(files: &Files) -> bool {
     let percent = |resource| number(files.read(&["proc/pressure/", resource])?.split([' ', '=']).nth(2)?);
     ["cpu", "io", "memory"].into_iter().any(|resource| percent(resource) > Some(20.0))

@@ -1,4 +1,4 @@
-//! Interfaces, protocols and sockets.
+//! Collectors for network interfaces, protocols and sockets.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ const INTERFACES: &str = "sys/class/net/";
 /// The columns of `/proc/net/dev`.
 const RECEIVED: [&str; 8] = ["bytes", "packets", "errs", "drop", "fifo", "frame", "compressed", "multicast"];
 const TRANSMITTED: [&str; 8] = ["bytes", "packets", "errs", "drop", "fifo", "colls", "carrier", "compressed"];
-/// Metrics of an interface that only its configuration changes, and their files.
+/// The interface metrics that change only with its configuration, each with its file name.
 const SETTINGS: [(&str, &str); 12] = [
     ("address_assign_type", "addr_assign_type"),
     ("device_id", "dev_id"),
@@ -25,7 +25,7 @@ const SETTINGS: [(&str, &str); 12] = [
     ("transmit_queue_length", "tx_queue_len"),
 ];
 
-/// Each interface of a `net/dev` with its counters: their direction, name and value.
+/// Parses a `net/dev` file into interfaces, each with the direction, name and value of its counters.
 pub(super) fn counters(
     text: &str,
 ) -> impl Iterator<Item = (&str, impl Iterator<Item = ((&str, &str), f64)>)> {
@@ -108,7 +108,7 @@ pub(super) fn bonding(files: &Files, page: &mut Page) -> Option<()> {
     Some(())
 }
 
-/// node_exporter's default.
+/// Whether node_exporter reports this field by default.
 fn is_wanted(protocol: &str, name: &str) -> bool {
     matches!(
         (protocol, name),

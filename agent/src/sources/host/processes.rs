@@ -1,7 +1,9 @@
-//! The busiest groups of processes, under the names of process-exporter. All others are summed up as `other`.
+//! Collects metrics of the busiest process groups, under process-exporter's names. All other processes are
+//! summed as `other`.
 //!
-//! A group is a systemd service, else a container, else a command. Counters are sums of the increases of single processes, so they do not fall
-//! when one ends. A round reads one file of each process; the other files are read every fourth round.
+//! A group is a systemd service, or else a container, or else a command name. Counters are sums of
+//! per-process increases, so they do not decrease when a process exits. Each collection reads one file per
+//! process, and every fourth collection reads the other files too.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -13,7 +15,7 @@ use crate::config::agent::{Processes as Settings, Resource};
 use crate::page::Page;
 use crate::saved;
 
-/// A group that was among the busiest stays for so long: series that come and go are expensive.
+/// How long a group is still reported after it was last among the busiest, because series churn is expensive.
 const STAYS_FOR: Duration = Duration::from_mins(10);
 const OTHER: &str = "other";
 const COUNTERS: [(&str, &[(&str, &str)]); 6] = [
@@ -31,10 +33,10 @@ struct Process {
     group: String,
     state: &'static str,
     started_ticks: f64,
-    /// In the order of [`COUNTERS`].
+    /// The last counter values, in the order of [`COUNTERS`].
     counters: [Option<f64>; 6],
     increases: [f64; 6],
-    /// Its first values count in full, because it began while the agent was watching.
+    /// Whether the process started while the agent was running, so that its first values count in full.
     is_new: bool,
     resident: f64,
     mapped: f64,
@@ -45,9 +47,9 @@ struct Process {
 
 #[derive(Default)]
 pub(super) struct Processes {
-    /// By pid.
+    /// The processes by PID.
     known: HashMap<String, Process>,
-    /// With when each was last among the busiest, and its counters.
+    /// The reported groups, each with the time at which it was last among the busiest and its counters.
     shown: BTreeMap<String, (Option<Instant>, [f64; 6])>,
     boot_seconds: Option<f64>,
     rounds: u64,
@@ -56,7 +58,7 @@ pub(super) struct Processes {
 fn group_of(cgroups: &str, command: &str) -> String {
     let names = || cgroups.lines().filter_map(|line| line.rsplit('/').next());
     let unit = names().find(|name| name.ends_with(".service"));
-    // The kernel's threads have the number of their CPU behind a slash.
+    // Kernel threads have their CPU number after a slash.
     unit.or_else(|| names().find_map(container_id).map(|id| &id[..12]))
         .or(command.split('/').next())
         .unwrap_or(command)
@@ -86,7 +88,7 @@ impl Processes {
         let stat = read("/stat");
         let (command, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
         let words = words(rest);
-        // As proc(5) counts them.
+        // Columns are numbered as in proc(5).
         let column = |place: usize| number(words.get(place - 3)?);
         let started_ticks = column(22)?;
         let known = self.known.remove(pid).filter(|known| known.started_ticks == started_ticks);
@@ -106,7 +108,7 @@ impl Processes {
             (column(20)?, column(23)?, column(24)? * rustix::param::page_size() as f64);
         process.increases = [0.0; 6];
         process.count(0, [14, 15].map(|place| Some(column(place)? / TICKS)));
-        // The kernel's threads have no memory, and nothing in the other files.
+        // Kernel threads have no memory, and their other files have no data.
         if self.rounds.is_multiple_of(4) && process.mapped > 0.0 {
             let [io, status] = ["/io", "/status"].map(read);
             process.count(2, ["read_bytes", "write_bytes"].map(|key| field(&io, key)));
@@ -116,7 +118,7 @@ impl Processes {
             );
             process.swapped = field(&status, "VmSwap").unwrap_or_default() * 1024.0;
             let folder = roots.path(&["proc/", pid, "/fd"].concat());
-            // Since Linux 6.2 the size of the folder is the number.
+            // Since Linux 6.2, the directory's size is the number of descriptors.
             let size = folder.metadata().ok().map(|folder| folder.len() as usize).filter(|size| *size > 0);
             process.descriptors = size.unwrap_or_else(|| folder.read_dir().map_or(0, Iterator::count)) as f64;
         }

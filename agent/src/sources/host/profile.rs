@@ -1,8 +1,9 @@
-//! Which metrics of a host each profile has. Names are without `node_`; a star stands for any end.
+//! Assigns host metrics to the collection profiles. Names omit the `node_` prefix, and a trailing `*` matches
+//! any suffix.
 
 use crate::config::agent::Profile;
 
-/// What the usual alerts and the node mixin ask for.
+/// The metrics that common alerts and the node mixin use.
 const SMALL: &str = "\
     scrape_collector_success nf_conntrack_entries nf_conntrack_entries_limit cpu_seconds_total disk_io_now \
     disk_io_time_seconds_total disk_io_time_weighted_seconds_total disk_read_bytes_total \
@@ -20,7 +21,7 @@ const SMALL: &str = "\
     bonding_* edac_correctable_errors_total edac_uncorrectable_errors_total hwmon_temp_* md_disks* md_state \
     systemd_* textfile_* zfs_zpool_state";
 
-/// What no common dashboard shows.
+/// The metrics that no common dashboard shows.
 const ONLY_FULL: &str = "\
     entropy_pool_size_bits memory_Balloon_bytes memory_FileHugePages_bytes memory_FilePmdMapped_bytes \
     memory_SecPageTables_bytes network_address_assign_type network_carrier_down_changes_total \
@@ -30,7 +31,7 @@ const ONLY_FULL: &str = "\
     time_zone_offset_seconds \
     nf_conntrack_stat_* time_clocksource_* timex_pps_*";
 
-/// The smallest profile that has a metric.
+/// The smallest profile that includes a metric.
 pub(super) fn of(metric: &str) -> Profile {
     let Some(name) = metric.strip_prefix("node_") else { return Profile::Small };
     let is_in = |list: &str| {

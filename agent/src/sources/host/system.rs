@@ -1,4 +1,4 @@
-//! What the host is, and its clock.
+//! Collectors for operating system information and the system clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ fn os_release(roots: &Roots) -> Option<BTreeMap<String, String>> {
     )
 }
 
-/// For the inventory.
+/// Gathers the host's facts for the fleet inventory.
 pub(crate) fn facts(roots: &Roots) -> BTreeMap<String, String> {
     let (uname, read) = (rustix::system::uname(), |path| roots.read(path).unwrap_or_default());
     let routes = read("proc/net/fib_trie");
@@ -115,7 +115,8 @@ pub(super) fn timex(_: &Files, page: &mut Page) -> Option<()> {
     /// Parts per million with 16 bits of fraction.
     const PPM: f64 = 65_536e6;
     #[expect(unsafe_code, reason = "rustix has no adjtimex")]
-    // SAFETY: `timex` consists of integers, so zeros are valid. With no mode set, the call only fills it.
+    // SAFETY: `timex` consists of integers, so all zeros is a valid value. With no mode set, the call only
+    // fills it in.
     let (state, clock) = unsafe {
         let mut clock: libc::timex = std::mem::zeroed();
         (libc::adjtimex(&raw mut clock), clock)

@@ -1,4 +1,5 @@
-//! Files with metrics that other programs write. One that is invalid loses only itself.
+//! The textfile collector, which reads metrics from files that other programs write. An invalid file does not
+//! affect the others.
 
 use std::path::Path;
 
@@ -10,15 +11,15 @@ use crate::health::Health;
 use crate::page::{Page, Reading};
 use crate::{clock, saved};
 
-/// Where packages of node_exporter have them.
+/// The directories that node_exporter packages use.
 const USUAL_FOLDERS: [&str; 2] =
     ["var/lib/prometheus/node-exporter", "var/lib/node_exporter/textfile_collector"];
 const FILE_BYTES_MAX: u64 = 8 << 20;
 
-/// What the files said when one of them last changed.
+/// The metrics of all text files, cached until one of the files changes.
 pub(super) struct Textfiles {
     patterns: Vec<String>,
-    /// Path, size and time of each.
+    /// The path, size and modification time of each file at the last successful read.
     seen: Option<Vec<(String, u64, i64)>>,
     pub(super) page: Page,
 }
@@ -54,7 +55,7 @@ impl Textfiles {
                 vec![pattern.into()]
             };
             for folder in folders {
-                // A folder that is missing counts as a file that cannot be read.
+                // A missing directory counts as an unreadable file.
                 files.extend((!folder.exists()).then(|| (pattern.clone(), 0, 0)));
                 for path in saved::names_in(&folder)
                     .iter()

@@ -1,6 +1,8 @@
-//! Takes remote-write and OTLP (HTTP and gRPC) from a site, and passes on the heartbeats of its agents.
+//! The gateway, which accepts remote write and OTLP (HTTP and gRPC) from a site, and forwards the heartbeats
+//! of the site's agents.
 //!
-//! It answers when the samples are synced to its spool. While that is nearly full, senders get a 503 and keep their samples.
+//! It responds once the samples are synced to its spool. While the spool is nearly full, clients get a 503
+//! and keep their samples.
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -29,7 +31,8 @@ use crate::config::agent::Gateway as Settings;
 use crate::outlet::Lane;
 use crate::server::{self, Request, Response, response};
 
-/// Of one request, as it comes and decoded, and of all together.
+/// Maximum size of one request, both as received and decoded. `MEMORY_BYTES_MAX` limits all requests
+/// together.
 const BYTES_MAX: usize = 16 << 20;
 const MEMORY_BYTES_MAX: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,6 +1,8 @@
-//! The series of StatsD and of OTLP's deltas, as of now. Deltas become totals here, where one process sees all of a series.
+//! The current values of StatsD series and OTLP delta series. Deltas are accumulated into totals here, where
+//! one process sees the whole series.
 //!
-//! Each round is saved before it is sent, so a restart goes on from a value that is not lower than any that the store has.
+//! Each collection is saved before it is sent, so that a restart continues from values that are at least as
+//! high as any that the cluster has stored.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,12 +17,12 @@ use crate::outlet::Outlet;
 use crate::saved;
 
 const SERIES_MAX: usize = 20_000;
-/// A series ends when it was silent for so long.
+/// The time after which an idle series ends.
 const IDLE_MS_MAX: i64 = 5 * 60_000;
 
 struct Total {
     series: Series,
-    /// With the time of its last delta.
+    /// The current value, with the timestamp of the last delta.
     point: Point,
     until_ms: i64,
 }
@@ -30,12 +32,12 @@ pub(super) struct Totals {
     totals: BTreeMap<Labels, Total>,
 }
 
-/// Room for what the agent has made or limited itself.
+/// Creates an unlimited point buffer, for data that the agent has produced or limited itself.
 pub(super) fn room() -> Points {
     Points::new(Arc::default(), now_ms(), (usize::MAX, Memory::unlimited().take_nothing()))
 }
 
-/// `None` if they do not fit together.
+/// Adds two values. Returns `None` if their types or bucket layouts are incompatible.
 fn sum(a: &Value, b: &Value) -> Option<Value> {
     let (mut a, mut b) = match (a, b) {
         (Value::Float(a), Value::Float(b)) => return Some(Value::Float(a + b)),
@@ -65,13 +67,14 @@ impl Totals {
     pub(super) fn open(outlet: &Outlet) -> Self {
         let (mut this, mut points) =
             (Self { path: outlet.config.agent.spool.path.join("totals"), totals: BTreeMap::new() }, room());
-        // Without them counters begin anew, and their start times say so.
+        // If the saved totals cannot be read, counters restart, and their start timestamps show that.
         let _ = rounds::read_rows(&saved::read(&this.path).unwrap_or_default(), &(), &mut points);
         rounds::series_of(&points).for_each(|(series, point)| this.add(series, point, IDLE_MS_MAX, outlet));
         this
     }
 
-    /// Adds the deltas of a request, which its sender may repeat. As on a node, a delta counts only if it is newer than its total.
+    /// Adds the deltas of a request that the client may have repeated. As on a node, a delta counts only if
+    /// it is newer than its total.
     pub(super) fn add_once(&mut self, mut deltas: Vec<(Series, Point)>, outlet: &Outlet) {
         deltas.sort_by_key(|(_, point)| point.time_ms);
         for (series, point) in deltas {
@@ -83,7 +86,7 @@ impl Totals {
         }
     }
 
-    /// Adds a delta, or sets any other value. The series then goes on for so long.
+    /// Adds a delta, or sets any other value. The series is then kept for `ttl_ms`.
     pub(super) fn add(&mut self, series: Series, mut point: Point, life_ms: i64, outlet: &Outlet) {
         let Some(value) = point.value.as_ref().filter(|value| value.sum().is_finite()) else { return };
         match self.totals.get(&series.labels).map(|total| &total.point) {

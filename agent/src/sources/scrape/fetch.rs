@@ -1,4 +1,4 @@
-//! The request of a scrape, and its body.
+//! Sends the HTTP request of a scrape, and reads and decompresses the response.
 
 use std::io::Read as _;
 use std::sync::LazyLock;
@@ -12,12 +12,13 @@ use crate::client::{self, Client};
 use crate::config::job::{Job, Names, Protocol};
 use crate::page::syntax_of;
 
-/// For the bodies of all scrapes while they arrive. Only one at a time is unpacked.
+/// The memory budget for all response bodies that are being received. Only one body is decompressed at a
+/// time.
 static ARRIVING: LazyLock<Memory> = LazyLock::new(|| Memory::new(2 * client::BODY_BYTES_MAX));
-/// The text of that error.
+/// The error message for a body that exceeds the size limit.
 pub(super) const TOO_LARGE: &str = "body size limit exceeded";
 
-/// The header `Accept`, as Prometheus writes it.
+/// Builds the `Accept` header as Prometheus does.
 pub(super) fn accept(job: &Job) -> String {
     const ALL: [Protocol; 5] = [
         Protocol::Protobuf,
@@ -72,7 +73,7 @@ pub(super) async fn fetch(
         body.extend_from_slice(&chunk);
     }
     if body.len() < bytes_max && client::header(response.headers(), "content-encoding") == "gzip" {
-        // Its last bytes say how large it is.
+        // The gzip trailer gives the uncompressed size.
         let claimed = body.last_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
         let packed = std::mem::replace(&mut body, vec![0; claimed.min(bytes_max)]);
         let mut unpacked = flate2::bufread::MultiGzDecoder::new(&packed[..]).take(bytes_max as u64);

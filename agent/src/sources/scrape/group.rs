@@ -1,6 +1,8 @@
-//! Agents that share their targets by rendezvous hashing. They ask each other who is alive, so this works while the cluster is away.
+//! Shards targets across a group of agents by rendezvous hashing. The agents probe each other directly, so
+//! sharding works while the cluster is unreachable.
 //!
-//! Two that cannot reach each other both scrape, with the same timestamps: a store keeps one sample.
+//! Two agents that cannot reach each other both scrape a target with the same timestamps, and the storage
+//! keeps one sample.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -14,12 +16,13 @@ use crate::clock::hash;
 use crate::config::agent::Group as Settings;
 use crate::outlet::Outlet;
 
-/// Where an agent answers with the name of its group and its own.
+/// The path at which an agent serves its group name and its own name.
 pub(crate) const MEMBER_PATH: &str = "/-/member";
 
 pub(super) struct Group {
     me: String,
-    /// A quarter of the shortest scrape interval. An agent is dead after three of them, so its targets miss one scrape at most.
+    /// A quarter of the shortest scrape interval. A peer counts as dead after three of these, so its targets
+    /// miss at most one scrape.
     look_every: Duration,
     heard: RefCell<HashMap<String, Instant>>,
 }

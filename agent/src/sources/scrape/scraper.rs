@@ -1,6 +1,7 @@
-//! Makes the round of one scrape: the target's labels, relabelling, limits and the report. No IO.
+//! Converts one scrape response into a collection: adds target labels, and applies relabelling, limits and
+//! the report series. It does no IO.
 //!
-//! All but the values is worked out only when the shape of the page changes.
+//! Everything except the values is recomputed only when the shape of the exposition changes.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher as _;
@@ -31,7 +32,7 @@ const REPORT: [&str; 8] = [
     "scrape_sample_limit",
     "scrape_body_size_bytes",
 ];
-/// The others need `extra_scrape_metrics`.
+/// The number of report series that are always written. The others need `extra_scrape_metrics`.
 const USUAL_REPORT: usize = 5;
 const AHEAD_MS_MAX: i64 = 600_000;
 
@@ -42,33 +43,34 @@ pub(super) struct Counts {
     added: usize,
 }
 
-/// How far a scrape came.
+/// The partial result of a scrape, which remains available if the scrape fails.
 #[derive(Default)]
 struct Progress {
     counts: Counts,
     kept: Kept,
-    /// Series of the last good scrape that this one has shown before it failed. As in Prometheus, they get no stale marker yet.
+    /// Series from the last successful scrape that this scrape also exposed before it failed. As in
+    /// Prometheus, they get no stale marker yet.
     still_there: Vec<Series>,
 }
 
-/// See the module's description.
+/// Processes the scrapes of one target, and caches its layout between them.
 pub(super) struct Scraper<'a> {
     pub(super) job: &'a Job,
     pub(super) target: &'a Target,
     pub(super) source: u64,
     pub(super) pool: &'a Pool,
     pub(super) series_max: usize,
-    /// Of the last scrape that succeeded.
+    /// The layout and counts of the last successful scrape.
     pub(super) known: Option<(Layout, Counts)>,
 }
 
-/// 0 means none.
+/// Resolves a configured limit, where 0 or `None` means unlimited.
 fn limit(configured: Option<usize>) -> usize {
     configured.filter(|limit| *limit > 0).unwrap_or(usize::MAX)
 }
 
 impl Scraper<'_> {
-    /// The round, and why the target is down if it is.
+    /// Returns the collection for a scrape, and the error if the target is down.
     pub(super) fn round(
         &mut self,
         fetched: anyhow::Result<(Vec<u8>, Syntax)>,
@@ -170,7 +172,8 @@ impl Scraper<'_> {
         Ok(round)
     }
 
-    /// Relabels and checks the series of a page. Of two with the same labels the first counts.
+    /// Relabels and validates the series of an exposition. Of two series with the same labels, the first is
+    /// kept.
     fn choose(
         &self,
         page: &Page,
@@ -210,7 +213,8 @@ impl Scraper<'_> {
         Ok(())
     }
 
-    /// With those of the target, relabelled and checked. `None`: a rule drops the series.
+    /// Adds the target's labels to a series, and relabels and validates it. Returns `None` if a rule drops
+    /// the series.
     fn final_labels<'a>(&'a self, mut labels: LabelMap<'a>) -> anyhow::Result<Option<Labels>> {
         let mut displaced = Vec::new();
         for (name, value) in self.target.labels.iter() {
@@ -233,7 +237,7 @@ impl Scraper<'_> {
     }
 }
 
-/// The texts are those of Prometheus, which people search for.
+/// Validates the labels of a series. The messages match Prometheus's, because users search for them.
 fn check(job: &Job, labels: &LabelMap<'_>) -> anyhow::Result<()> {
     let metric = labels.get(METRIC_NAME).context("missing metric name (__name__ label)")?;
     let is_legacy = || is_plain(metric, ':') && labels.keys().all(|name| is_plain(name, '_'));
@@ -258,7 +262,7 @@ fn check(job: &Job, labels: &LabelMap<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lowers the resolution of a native histogram as far as the job asks for.
+/// Reduces the resolution of a native histogram to satisfy the job's limits.
 fn fit(job: &Job, histogram: &mut Histogram) -> anyhow::Result<()> {
     if job.native_histogram_min_bucket_factor > 1.0 {
         histogram.lower_schema_to((-job.native_histogram_min_bucket_factor.log2().log2()).floor() as i32);

@@ -1,4 +1,5 @@
-//! What becomes of a discovered target: the job's defaults, relabelling, and its address.
+//! Builds a scrape target from discovered labels: applies the job's defaults and relabelling, and derives the
+//! URL.
 
 use anyhow::{Context as _, ensure};
 use saturn_model::Labels;
@@ -18,7 +19,7 @@ pub(crate) struct Target {
     pub(super) timeout: Time,
 }
 
-/// What the first relabel rule sees.
+/// The discovered labels plus the job's defaults, which are the input of the first relabel rule.
 pub(crate) fn with_defaults<'a>(job: &'a Job, discovered: &'a Labels) -> LabelMap<'a> {
     let mut labels = LabelMap::from([
         ("job".into(), job.job_name.as_str().into()),
@@ -37,7 +38,7 @@ pub(crate) fn with_defaults<'a>(job: &'a Job, discovered: &'a Labels) -> LabelMa
 }
 
 impl Target {
-    /// `None`: a rule drops it.
+    /// Builds a target. Returns `None` if a relabel rule drops it.
     pub(crate) fn new(job: &Job, discovered: &Labels) -> anyhow::Result<Option<Self>> {
         let mut labels = with_defaults(job, discovered);
         if !relabel(&job.relabel_configs, &mut labels) {

@@ -1,4 +1,4 @@
-//! The targets of each role, with the labels that Prometheus gives them.
+//! Builds the targets of each Kubernetes role, with the same labels as Prometheus.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::client::text_of;
 use crate::config::discovery::Role;
 use crate::sources::discovery::{Meta, entries, items};
 
-/// In the order in which a node's addresses are preferred.
+/// Node address types, in order of preference.
 const ADDRESS_TYPES: [&str; 6] =
     ["InternalIP", "InternalDNS", "ExternalIP", "ExternalDNS", "LegacyHostIP", "Hostname"];
 const PORT: [(&str, &str); 2] = [("name", "/name"), ("protocol", "/protocol")];
@@ -37,7 +37,7 @@ pub(super) fn targets(role: Role, objects: &Objects) -> Vec<Labels> {
     each.collect()
 }
 
-/// The name, labels and annotations of any object.
+/// Adds the name, labels and annotations of an object.
 fn describe(meta: &mut Meta, kind: &str, object: &Value) {
     meta.copy(kind, object, &[("_name", "/metadata/name")]);
     for (word, key) in [("label", "labels"), ("annotation", "annotations")] {
@@ -81,7 +81,8 @@ fn describe_pod(meta: &mut Meta, pod: &Value) {
     }
 }
 
-/// `meta` with the labels of each port of each container, and its number; an empty one for a container without ports.
+/// Returns a copy of `meta` for each port of each container, with the port's labels and number. A container
+/// without ports gets an empty number.
 fn ports_of(meta: &Meta, pod: &Value) -> Vec<(Meta, String)> {
     let mut all = Vec::new();
     for (list, states) in [("containers", "containerStatuses"), ("initContainers", "initContainerStatuses")] {
@@ -138,7 +139,8 @@ struct Backend<'a> {
     port: &'a Value,
 }
 
-/// Adds the labels of their pods, and a target for each port of these pods that the service does not name.
+/// Builds the targets of the backends with their pods' labels, plus a target for each pod port that the
+/// service does not list.
 fn with_pods(shared: &Meta, backends: Vec<Backend<'_>>, objects: &Objects) -> Vec<Labels> {
     let (mut targets, mut unnamed) = (Vec::new(), BTreeMap::new());
     for Backend { mut meta, endpoint, ip, port } in backends {
