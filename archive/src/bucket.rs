@@ -1,4 +1,4 @@
-//! Where objects are: in S3, Google Cloud Storage, Azure or a folder.
+//! The object store client of the archive: S3, Google Cloud Storage, Azure or a local directory.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,31 +24,33 @@ use url::Url;
 use crate::cipher::Cipher;
 use crate::error::ArchiveError;
 
-/// How long one request may take. A part of an upload has 10 MiB.
+/// Timeout of one request. A part of a multipart upload has 10 MiB.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// How often and how long a request is repeated. Whoever waits for it has others to go on with.
+/// Limits on the number and duration of retries. They are low because a waiting caller has other work to
+/// continue with.
 const RETRIES: usize = 3;
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// Objects that are read at the same time, for all queries together.
+/// Maximum number of concurrent object reads, across all queries.
 const READS_MAX: usize = 512;
 
-/// The bytes of an object to be, in their order. The object comes into being only if the last message is an end.
+/// The bytes of an object that is being uploaded, in order. The object is only created if the last message is
+/// `None`.
 pub type Pieces = mpsc::Receiver<Option<Vec<u8>>>;
 
-/// An object that is there.
+/// An object in a listing of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its name.
+    /// The object's name.
     pub name: String,
-    /// How large it is.
+    /// The object's size in bytes.
     pub bytes: u64,
-    /// When it was written, by the clock of the store.
+    /// The time at which the object was written, by the store's clock.
     pub written_ms: i64,
 }
 
-/// See the module's description. Clones share it.
+/// Handle to the archive's object store, with its encryption keys. Clones share the client.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
@@ -69,11 +71,12 @@ fn timeouts(prefix: &str) -> impl Iterator<Item = (ClientConfigKey, String)> {
 }
 
 impl Bucket {
-    /// `url`: `s3://BUCKET/PREFIX`, `gs://`, `az://`, or the path of a folder. Credentials and endpoints come from the environment, by the names
-    /// that the clients of these stores use. Sends nothing yet.
+    /// Creates a client without sending any request. `url` is `s3://BUCKET/PREFIX`, `gs://`, `az://`, or the
+    /// path of a directory. Credentials and endpoints come from the environment variables that the clients of
+    /// these stores use.
     ///
     /// # Errors
-    /// `Invalid` if the address makes no sense, or if the folder cannot be created.
+    /// `Invalid` if the URL is invalid, or if the directory cannot be created.
     pub fn open(url: &str, cipher: Cipher) -> Result<Self, ArchiveError> {
         let reads = Arc::new(Semaphore::new(READS_MAX));
         let invalid = |reason: String| {
@@ -125,7 +128,7 @@ impl Bucket {
         Ok(Self { store: Arc::new(store), cipher, reads })
     }
 
-    /// With which objects are encrypted.
+    /// The cipher that encrypts objects.
     pub fn cipher(&self) -> &Cipher {
         &self.cipher
     }
@@ -133,7 +136,7 @@ impl Bucket {
     /// Creates a small object.
     ///
     /// # Errors
-    /// `Exists` if there is one with this name.
+    /// `Exists` if an object with this name already exists.
     pub async fn create(&self, name: &str, content: &[u8]) -> Result<(), ArchiveError> {
         let payload = PutPayload::from(self.cipher.pack((name, 0), content)?);
         let (path, options) = (Path::from(name), PutOptions::from(PutMode::Create));
@@ -154,7 +157,7 @@ impl Bucket {
                 .await
                 .map(drop)
                 .map_err(|error| ArchiveError::of_store(name, "create", error)),
-            // S3's 409 means that another write is under way, which may still fail.
+            // S3's 409 means that another write is in progress, which may still fail.
             Err(ArchiveError::NotFound(_)) => {
                 Err(ArchiveError::Unavailable { doing: format!("create {name}"), source: error.into() })
             }
@@ -162,7 +165,8 @@ impl Bucket {
         }
     }
 
-    /// Writes a small object as it is, for others to read. It replaces one with the same name.
+    /// Writes a small object without compression or encryption, for external readers. Replaces an existing
+    /// object with the same name.
     ///
     /// # Errors
     /// `Unavailable`.
@@ -171,21 +175,21 @@ impl Bucket {
         put.map(drop).map_err(|error| ArchiveError::of_store(name, "write", error))
     }
 
-    /// A small object.
+    /// Reads a small object.
     ///
     /// # Errors
-    /// `NotFound`, `Damaged`, `Unavailable`.
+    /// `NotFound`, `Corrupt`, `Unavailable`.
     pub async fn read(&self, name: &str) -> Result<Vec<u8>, ArchiveError> {
         let failed = |error| ArchiveError::of_store(name, "read", error);
         let bytes = self.store.get(&Path::from(name)).await.map_err(failed)?.bytes().await.map_err(failed)?;
         self.cipher.unpack((name, 0), &bytes)
     }
 
-    /// Writes an object of any size under a name that nobody has used.
+    /// Uploads an object of any size under a name that has never been used.
     ///
     /// # Errors
-    /// If the pieces end without an end, or the store fails. Then there is no object, but there may be parts of one that the store removes by its own
-    /// rules.
+    /// If `parts` closes without its final `None`, or the store fails. No object is created then, but uploaded
+    /// parts may remain until the store's own lifecycle rules remove them.
     pub async fn upload(&self, name: &str, mut pieces: Pieces) -> Result<(), ArchiveError> {
         let failed = |source: Box<dyn std::error::Error + Send + Sync>| ArchiveError::Unavailable {
             doing: format!("write {name}"),
@@ -209,7 +213,7 @@ impl Bucket {
         }
     }
 
-    /// Some bytes of an object, as they are stored. Neighbours are fetched together.
+    /// Reads raw byte ranges of an object. Adjacent ranges are fetched together.
     pub(crate) async fn ranges(&self, name: &str, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, ArchiveError> {
         let _turn = self.reads.acquire().await;
         let error = match self.store.get_ranges(&Path::from(name), ranges).await {
@@ -233,7 +237,7 @@ impl Bucket {
         found.map(|found| found.size).map_err(|error| ArchiveError::of_store(name, "look for", error))
     }
 
-    /// All objects in a folder and below, by their names.
+    /// Lists all objects below a directory, sorted by name.
     ///
     /// # Errors
     /// `Unavailable`.
@@ -250,10 +254,10 @@ impl Bucket {
         Ok(listed)
     }
 
-    /// Deletes objects. Those that are gone already are no error.
+    /// Deletes objects. Objects that do not exist are ignored.
     ///
     /// # Errors
-    /// `Unavailable`; some may be deleted.
+    /// `Unavailable`; some objects may have been deleted.
     pub async fn delete(&self, names: Vec<String>) -> Result<(), ArchiveError> {
         let paths = futures::stream::iter(names.into_iter().map(|name| Ok(Path::from(name)))).boxed();
         let mut deleted = self.store.delete_stream(paths);

@@ -1,14 +1,15 @@
-//! How a piece of an object is stored: compressed, and encrypted or with a checksum.
+//! The stored form of an object's blocks: compressed, and either encrypted or checksummed.
 //!
 //! | field | bytes | content |
 //! |---|---|---|
 //! | kind | 1 | 1: compressed with zstd, plus 2: encrypted |
 //! | nonce | 24 | random; only if encrypted |
 //! | content | n | |
-//! | tag or checksum | 16 or 4 | of XChaCha20-Poly1305, or CRC-32C of the content and its place |
+//! | tag or checksum | 16 or 4 | of XChaCha20-Poly1305, or CRC-32C of the content and its location |
 //!
-//! A piece belongs to its place, which is the name of the object and the offset there, so it cannot be moved. With a key, pieces without
-//! encryption are refused: whoever can write to the store could forge those.
+//! A block is bound to its location, which is the object's name and the offset in it, so it cannot be moved.
+//! With a key, unencrypted blocks are rejected, because anyone with write access to the store could forge
+//! them.
 
 use chacha20poly1305::aead::{Aead as _, Payload};
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
@@ -21,13 +22,13 @@ const ENCRYPTED: u8 = 2;
 const NONCE_BYTES: usize = 24;
 const CHECKSUM_BYTES: usize = 4;
 const LEVEL: i32 = 3;
-/// Largest piece, unpacked.
+/// Maximum uncompressed size of a block.
 const PIECE_BYTES_MAX: usize = 256 << 20;
 
 /// The keys of the archive. The `Debug` form does not show them.
 #[derive(Clone, Default)]
 pub struct Cipher {
-    /// The first one encrypts, each one decrypts.
+    /// The first key encrypts; all keys are tried for decryption.
     keys: Vec<XChaCha20Poly1305>,
     allows_unencrypted: bool,
 }
@@ -39,7 +40,8 @@ impl std::fmt::Debug for Cipher {
 }
 
 impl Cipher {
-    /// Keys that follow from secrets, the one to encrypt with first. Without any, nothing is encrypted.
+    /// Derives keys from secrets. The first one is used for encryption. Without secrets, nothing is
+    /// encrypted.
     pub fn new(secrets: &[&[u8]]) -> Self {
         let key = |secret: &&[u8]| {
             let key = Sha256::new().chain_update(b"saturn archive v1\0").chain_update(secret).finalize();
@@ -48,7 +50,8 @@ impl Cipher {
         Self { keys: secrets.iter().map(key).collect(), allows_unencrypted: false }
     }
 
-    /// The same for an archive that got its key later, if the operator says so.
+    /// Sets whether unencrypted blocks are accepted despite a key. Operators enable this for an archive that
+    /// got its key later.
     #[must_use]
     pub fn allowing_unencrypted(self, allows_unencrypted: bool) -> Self {
         Self { allows_unencrypted, ..self }
@@ -59,7 +62,7 @@ impl Cipher {
         !self.keys.is_empty()
     }
 
-    /// A piece as it is stored at a place.
+    /// Encodes a block for storage at a location.
     pub(crate) fn pack(&self, (name, offset): (&str, u64), piece: &[u8]) -> Result<Vec<u8>, ArchiveError> {
         let unavailable = |doing: &str, error: Box<dyn std::error::Error + Send + Sync>| {
             ArchiveError::Unavailable { doing: format!("{doing} {name}"), source: error }
@@ -83,7 +86,7 @@ impl Cipher {
         Ok([&[kind][..], &nonce, &encrypted].concat())
     }
 
-    /// What was packed for this place.
+    /// Decodes and verifies the block that is stored at a location.
     pub(crate) fn unpack(&self, (name, offset): (&str, u64), packed: &[u8]) -> Result<Vec<u8>, ArchiveError> {
         let damaged = |reason: &str| ArchiveError::damaged(name, format!("{reason} (at byte {offset})"));
         let (kind, rest) = packed.split_first().ok_or_else(|| damaged("nothing is there"))?;
@@ -105,7 +108,8 @@ impl Cipher {
                 key.decrypt(&XNonce::from(*nonce), Payload { msg: encrypted, aad: &place }).ok()
             };
             if !self.encrypts() {
-                // Nobody should look for a key because that one bit has flipped.
+                // Check for a flipped encryption flag, so that the error does not send the operator looking
+                // for a key.
                 if self.unpack((name, offset), &[&[kind & !ENCRYPTED], rest].concat()).is_ok() {
                     return Err(damaged("its first byte is wrong"));
                 }

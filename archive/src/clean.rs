@@ -1,4 +1,4 @@
-//! Compares a shard's index with the store, and removes expired and replaced objects.
+//! Archive cleanup: compares a shard's index with the store, and removes expired and replaced objects.
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -11,9 +11,9 @@ use crate::index::{Span, catalogue, catalogue_at, folder, forget, revision_of, s
 use crate::open_table;
 use crate::upload::{Archiver, Round, ShardGroup};
 
-/// How long objects stay that were replaced: so far back goes a restore.
+/// How long replaced objects are retained. This limits how far back a restore can go.
 const REPLACED_KEPT_MS: i64 = 7 * 86_400_000;
-/// Rows that are forgotten at once.
+/// Maximum number of replaced objects that are deleted per round.
 const FORGOTTEN_MAX: usize = 1000;
 
 impl<G: ShardGroup> Archiver<'_, G> {
@@ -28,7 +28,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
         let present: HashSet<&str> = listing.iter().map(|found| found.name.as_str()).collect();
         let revisions =
             present.iter().filter(|name| name.starts_with(&catalogues)).filter_map(|name| revision_of(name));
-        // A group that lost its rows, or never got them back, must not begin anew: a restore would take the earlier catalogues for the latest.
+        // A group that lost its entries, or never had them restored, must not start over: a restore would
+        // mistake the earlier catalogues for the latest.
         let (highest, known) = (revisions.max().unwrap_or(0), self.index.revision());
         if known < highest {
             bail!(
@@ -60,7 +61,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         self.replace(&old.iter().map(|span| span.key()).collect::<Vec<_>>(), None).await
     }
 
-    /// Deletes what was replaced some days ago, and what nobody names.
+    /// Deletes objects that were replaced more than a week ago, and old objects that no index refers to.
     pub(crate) async fn clean(&mut self, listing: Vec<Listed>) -> Result<()> {
         let Round { shard, view, writer: (cluster, own_term), retention_ms, .. } = self.round;
         let before_ms = retention_ms - REPLACED_KEPT_MS;

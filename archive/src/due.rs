@@ -14,10 +14,10 @@ use crate::index::{
 use crate::upload::{Archiver, ShardGroup};
 use crate::view::of_kind;
 
-/// How long after its end a time is archived: most late samples have arrived by then.
+/// How long after its end a window or day is archived. Most late samples have arrived by then.
 const GRACE_MS: i64 = 3_600_000;
 
-/// This node's data of a span.
+/// The state of this node's data in a span.
 #[derive(Clone, Copy, Debug, Default)]
 struct Local {
     version: u64,
@@ -32,7 +32,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
         kept_ms.map_or(i64::MIN, |kept_ms| self.round.retention_ms.saturating_sub(kept_ms))
     }
 
-    /// The spans whose objects lack samples, have deleted ones, or are lost: the latest first, each with the version of this node's data.
+    /// The spans whose objects lack samples, contain deleted samples, or are lost. Returns the latest first,
+    /// each with the version of this node's data.
     pub(crate) async fn due(&mut self) -> Result<Vec<(Span, u64)>> {
         let mut due = Vec::new();
         for (span, local) in self.spans().into_iter().rev() {
@@ -49,7 +50,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 (compared, Some(object)) => match self.has_all(span, object, local, compared.is_none()).await
                 {
                     Err(error) if crate::ArchiveError::is_outage(&error) => return Err(error),
-                    // The upload meets the same error, and reports it.
+                    // The upload will hit the same error and report it.
                     has_all => has_all.unwrap_or(false),
                 },
             };
@@ -105,7 +106,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
         spans
     }
 
-    /// Whether an object has all that this node has of its span. `is_first`: whether this leader has not compared them before.
+    /// Whether an object contains all of this node's data in its span. `is_first` says whether this leader
+    /// compares them for the first time.
     async fn has_all(
         &self,
         span: Span,
@@ -131,7 +133,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
         Ok(!tokio::task::spawn_blocking(move || engine.snapshot(shard).adds_to(times, &[stored])).await??)
     }
 
-    /// Records for each deletion which objects still have its series, and forgets those that are applied everywhere.
+    /// Records for each deletion which objects still contain its series, and removes the deletions that are
+    /// applied everywhere.
     pub(crate) async fn narrow_deletions(&mut self) -> Result<()> {
         for (key, known) in self.index.deletions.clone() {
             let mut deletion = with_objects(&self.index, &known);
@@ -145,7 +148,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 }
                 deletion.objects = Some(affected);
             }
-            // While the shard's record lists it, it would come back as a new one.
+            // While the shard's record lists the deletion, it would be added again as a new one.
             let is_unsettled =
                 self.deletions.unsettled.iter().any(|unsettled| unsettled.epoch.0 == known.number);
             let left = Some(deletion).filter(|left| {
@@ -165,7 +168,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         Ok(())
     }
 
-    /// Whether an object may have series of some selections.
+    /// Whether an object may contain series that the selections match.
     async fn may_have(&self, object: &ArchivedObject, selections: Vec<Selection>) -> Result<bool> {
         let rows = self.round.view.rows_of(object, |all| {
             let downsampled =

@@ -1,39 +1,39 @@
-//! What can go wrong with the archive, by what the caller can do.
+//! Archive errors, classified by what the caller can do about them.
 
-/// See the module's description.
+/// An error of an archive operation.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The settings make no sense.
+    /// The configuration or an argument is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// There is no such object.
+    /// The object does not exist.
     #[error("the archive has no object {0}")]
     NotFound(String),
-    /// An object with this name is there already.
+    /// An object with this name already exists.
     #[error("the archive already has an object {0}")]
     Exists(String),
-    /// It was changed, cut, or encrypted with another key.
+    /// The object was modified, truncated, or encrypted with another key.
     #[error("{name} in the archive is damaged: {reason}")]
     Damaged {
-        /// Which object.
+        /// The object's name.
         name: String,
-        /// What is wrong.
+        /// Description of the corruption.
         reason: String,
     },
-    /// There is no key.
+    /// The object is encrypted, but no key is configured.
     #[error("{0} in the archive is encrypted: name the file with its key")]
     Encrypted(String),
-    /// There is a key, and this was written without one.
+    /// A key is configured, but the object was written without one.
     #[error(
         "{0} in the archive is not encrypted, so it may be forged: if the archive got its key later, set --archive.allow-unencrypted"
     )]
     Unencrypted(String),
-    /// The store does not answer, or refuses. It may work later.
+    /// The store did not respond or rejected the request. A retry may succeed.
     #[error("cannot {doing} in the archive")]
     Unavailable {
-        /// What was tried.
+        /// The attempted operation.
         doing: String,
-        /// Why not.
+        /// The underlying error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
 }
@@ -43,12 +43,12 @@ impl ArchiveError {
         Self::Damaged { name: name.to_owned(), reason: reason.into() }
     }
 
-    /// Whether the store has lost the object, so that trying again does not help.
+    /// Whether the object is missing or corrupt, so that a retry will not help.
     pub(crate) fn is_loss(&self) -> bool {
         matches!(self, Self::NotFound(_) | Self::Damaged { .. })
     }
 
-    /// Whether an error comes from an object that the store has lost or damaged.
+    /// Whether an error was caused by a missing or corrupt object.
     pub fn is_lost_object(error: &anyhow::Error) -> bool {
         error.chain().any(|cause| cause.downcast_ref().is_some_and(Self::is_loss))
     }

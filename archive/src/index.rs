@@ -1,14 +1,15 @@
-//! What the Raft groups of shards hold of the archive, and the names of its objects.
+//! The archive index in each shard's Raft group, and the names of archived objects.
 //!
 //! ```text
 //! archive/objects/KEY      an object, as JSON
 //! archive/replaced/NAME    when an object was replaced, in Unix milliseconds
-//! archive/deletions/KEY    a deletion that some objects do not know yet, as JSON
-//! archive/changed          the revision of the latest change that brought no object
+//! archive/deletions/KEY    a deletion that is not yet applied to some objects, as JSON
+//! archive/changed          the revision of the latest change that added no object
 //! archive/listed           the latest revision with a catalogue
 //! ```
 //!
-//! Keys are `day/2026-12-22`, `window/2026-12-22T04`, `rows` (all other rows of the group) and `cluster` (tenants and API keys, in shard 0).
+//! Keys are `day/2026-12-22`, `window/2026-12-22T04`, `rows` (all other entries of the shard store) and
+//! `cluster` (tenants and API keys, in shard 0).
 //!
 //! In the bucket:
 //!
@@ -26,51 +27,51 @@ use saturn_storage::KeyValue;
 
 use crate::bucket::Listed;
 
-/// A change of a row in the state of a shard's Raft group.
+/// A write to one entry of a shard store, the key-value state of the shard's Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateRow {
-    /// Its key.
+    /// The entry's key.
     pub key: Vec<u8>,
-    /// `None` removes it.
+    /// The new value; `None` removes the entry.
     pub value: Option<Vec<u8>>,
 }
 
-/// The deletions in a shard's record. Before they leave it, they become rows.
+/// The deletions in a shard's record. They are copied to the shard store before they leave the record.
 #[derive(Clone, Debug, Default)]
 pub struct Deletions {
-    /// The number of the last one.
+    /// The number of the last deletion.
     pub through: u64,
-    /// Those that the record still lists.
+    /// The deletions that the record still lists.
     pub unsettled: Vec<Deletion>,
 }
 
-/// What all keys of rows begin with.
+/// The common prefix of the archive's keys in the shard store.
 pub const PREFIX: &str = "archive/";
 const OBJECTS: &str = "archive/objects/";
 const REPLACED: &str = "archive/replaced/";
 const CHANGED: &str = "archive/changed";
 pub(crate) const LISTED: &str = ArchiveIndex::LISTED_ROW;
 
-/// The length of a day.
+/// The length of a day in milliseconds.
 pub const DAY_MS: i64 = 24 * 3_600_000;
-/// The key of a group's other rows.
+/// The index key of the object with all other entries of the shard store.
 pub(crate) const ROWS: &str = "rows";
-/// The key of what the cluster has decided.
+/// The index key of the object with the cluster's settings.
 pub(crate) const CLUSTER: &str = "cluster";
-/// Where the names of owners are.
+/// The directory of the objects that name the cluster which owns the bucket.
 pub const OWNERS: &str = "owner";
 
-/// Some time of a shard's samples.
+/// The time range of an archived object: a day or a 2 h window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Span {
-    /// Its first millisecond.
+    /// The first millisecond of the span.
     pub start: TimestampMs,
-    /// The first millisecond after it.
+    /// The first millisecond after the span.
     pub end: TimestampMs,
 }
 
 impl Span {
-    /// The day that begins there.
+    /// The day that begins at `start`.
     pub fn day(start: i64) -> Self {
         Self { start: TimestampMs(start), end: TimestampMs(start + DAY_MS) }
     }
@@ -79,7 +80,7 @@ impl Span {
         Self { start: TimestampMs(start), end: TimestampMs(start + WINDOW_MS) }
     }
 
-    /// Whether it is a day, and not a 2 h window.
+    /// Whether the span is a day, and not a 2 h window.
     pub fn is_day(self) -> bool {
         self.end.0 - self.start.0 == DAY_MS
     }
@@ -88,7 +89,7 @@ impl Span {
         self.start.0..self.end.0
     }
 
-    /// Its key in the index.
+    /// The span's key in the index.
     pub fn key(self) -> String {
         let time = jiff::Timestamp::from_millisecond(self.start.0).unwrap_or_default();
         if self.is_day() {
@@ -98,7 +99,7 @@ impl Span {
         }
     }
 
-    /// `None`: the key is not of samples.
+    /// Parses an index key. Returns `None` if the key does not name an object with samples.
     pub fn of_key(key: &str) -> Option<Self> {
         let time = |text: String| text.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_millisecond);
         match key.split_once('/')? {
@@ -109,7 +110,8 @@ impl Span {
     }
 }
 
-/// What a group knows. Whoever wrote rows that make no sense runs another version: they are left out.
+/// Builds the index from the entries of a shard store. Entries that do not parse come from another version
+/// and are ignored.
 pub fn read_index(rows: &[KeyValue]) -> ArchiveIndex {
     let mut index = ArchiveIndex::default();
     for (key, value) in rows {
@@ -177,7 +179,7 @@ pub(crate) fn pending_deletions(index: &ArchiveIndex, span: Span, object: &Archi
     index.deletions.values().flat_map(|deletion| selections_for(deletion, span, object)).cloned().collect()
 }
 
-/// A deletion with the list of the objects that may still have its samples.
+/// Returns a copy of the deletion with the list of objects that may still contain its samples.
 pub(crate) fn with_objects(index: &ArchiveIndex, deletion: &ArchiveDeletion) -> ArchiveDeletion {
     let affected = sample_objects(index)
         .filter(|(span, object)| selections_for(deletion, *span, object).next().is_some());
@@ -187,18 +189,19 @@ pub(crate) fn with_objects(index: &ArchiveIndex, deletion: &ArchiveDeletion) -> 
     }
 }
 
-/// The row of a deletion.
+/// The write that stores or removes a deletion.
 pub(crate) fn deletion_row(key: &str, deletion: Option<&ArchiveDeletion>) -> StateRow {
     let value = deletion.map(|deletion| serde_json::to_vec(deletion).expect("plain data can be written"));
     StateRow { key: format!("{}{key}", ArchiveDeletion::ROWS).into_bytes(), value }
 }
 
-/// The row that requests a catalogue of this revision.
+/// The write that requests a catalogue of this revision.
 pub(crate) fn changed(revision: u64) -> StateRow {
     StateRow { key: CHANGED.into(), value: Some(revision.to_string().into_bytes()) }
 }
 
-/// Changes an index, and gives the rows that say so. `None`: nothing takes the place of the object.
+/// Replaces the object under a key in the index, and returns the corresponding writes. `None` removes the
+/// object without a replacement.
 pub(crate) fn replace(
     index: &mut ArchiveIndex,
     (key, object): (&str, Option<ArchivedObject>),
@@ -219,12 +222,12 @@ pub(crate) fn replace(
     rows
 }
 
-/// The row that says which revision has a catalogue.
+/// The write that records which revision has a catalogue.
 pub(crate) fn listed(revision: u64) -> StateRow {
     StateRow { key: LISTED.into(), value: Some(revision.to_string().into_bytes()) }
 }
 
-/// The row that forgets an object which is deleted.
+/// The write that removes a replaced object from the index, after the object was deleted.
 pub(crate) fn forget(name: &str) -> StateRow {
     StateRow { key: format!("{REPLACED}{name}").into_bytes(), value: None }
 }
@@ -242,20 +245,21 @@ pub(crate) fn catalogue(shard: ShardId, revision: u64) -> String {
     format!("{}/{revision:09}", ArchiveCatalogue::folder(shard))
 }
 
-/// The name of the shard's catalogue that was the latest at some time. `objects` are sorted by name.
+/// The name of the shard's catalogue that was the latest at `at_ms`. `objects` must be sorted by name.
 pub(crate) fn catalogue_at(objects: &[Listed], shard: ShardId, at_ms: i64) -> Option<&str> {
     let folder = ArchiveCatalogue::folder(shard);
     let found = objects.iter().rfind(|found| found.name.starts_with(&folder) && found.written_ms <= at_ms);
     found.map(|found| found.name.as_str())
 }
 
-/// A name that nobody has used.
+/// Generates a unique object name.
 pub(crate) fn new_name(shard: ShardId, key: &str, (cluster, term): (ClusterId, u64)) -> String {
     let random = uuid::Uuid::new_v4().simple().to_string();
     format!("{}/{key}.{}-{term}-{}", folder(shard), tag(cluster), &random[..12])
 }
 
-/// In which term of its shard's group a cluster has uploaded an object; 0: another cluster did. `None`: it is no such object.
+/// The Raft term in which `cluster` uploaded an object, or 0 if another cluster uploaded it. Returns `None`
+/// for names of another form.
 pub(crate) fn term_of(name: &str, cluster: ClusterId) -> Option<u64> {
     let (of_cluster, rest) = name.rsplit_once('.')?.1.split_once('-')?;
     let term = rest.split_once('-')?.0.parse().ok()?;

@@ -1,19 +1,24 @@
-//! The archive: an object store, or a folder, that holds what a cluster must not lose.
+//! The archive: long-term storage and backup of a cluster in an object store or a directory.
 //!
-//! * [`Bucket`] (`bucket.rs`): creates, reads, lists and deletes objects. An object never changes, and no name is used twice.
-//! * [`Cipher`] (`cipher.rs`): each piece that is stored is compressed, checked, and encrypted if there is a key.
-//! * [`ObjectWriter`] and [`Directory`] (`object.rs`): rows with keys as one object, of which readers fetch those that they need.
-//! * [`Reader`] (`reader.rs`): fetches rows of many objects at once, and keeps them on disk for a while.
-//! * [`TableWriter`] (`table.rs`): Parquet files, for those who know no Saturn.
+//! - [`Bucket`] (`bucket.rs`): creates, reads, lists and deletes objects. Objects are immutable, and names
+//!   are never reused.
+//! - [`Cipher`] (`cipher.rs`): compresses and checksums each stored block, and encrypts it if there is a key.
+//! - [`ObjectWriter`] and [`ObjectDirectory`] (`object.rs`): store keyed rows in one object, from which
+//!   readers fetch only the rows that they need.
+//! - [`ObjectReader`] (`reader.rs`): fetches rows of many objects concurrently, and caches them on disk.
+//! - [`ParquetWriter`] (`parquet_writer.rs`): writes Parquet files for external tools.
 //!
-//! On top of these is the life cycle of a shard's samples. It knows the cluster only as a [`ShardGroup`].
+//! The lifecycle of a shard's samples is built on top of these. It accesses the cluster only through a
+//! [`ShardGroup`].
 //!
-//! * `upload.rs`: the rounds of a shard's leader. `due.rs` finds outdated objects, `objects.rs` writes an object, `open_table.rs` the
-//!   Parquet tables of a day, and `clean.rs` removes expired and replaced objects.
-//! * [`ArchiveView`] (`view.rs`): the archive's index and objects, for a node's storage engine.
-//! * [`restore`]: the way back.
-//! * `index.rs`: the rows of the shard's Raft group, and the names of objects. `ring/src/records/archive.rs` has their rules, and
-//!   `storage/src/exchange/archived.rs` the content of objects.
+//! - `upload.rs`: the archiving rounds of a shard's leader. `planning.rs` finds outdated objects,
+//!   `object_upload.rs` writes an object, `parquet_export.rs` writes the Parquet tables of a day, and
+//!   `cleanup.rs` removes expired and replaced objects.
+//! - [`ArchiveView`] (`view.rs`): the archive's index and objects, for a node's storage engine.
+//! - [`restore`]: restores a shard from the archive.
+//! - `index.rs`: the archive's entries in the shard's Raft group, and the names of objects.
+//!   `ring/src/records/archive_index.rs` has their rules, and `storage/src/exchange/archived.rs` defines the
+//!   content of objects.
 
 mod bucket;
 mod cipher;

@@ -1,12 +1,12 @@
-//! An object with rows: pieces one after the other, and behind them a directory.
+//! The object format: a sequence of blocks with one row each, followed by a directory.
 //!
 //! | part | content |
 //! |---|---|
-//! | rows | a piece each ([`Cipher`]), in the order in which they were written |
-//! | directory | a piece; per row: length of its key (varint), key, length of its piece (varint) |
-//! | end | length of the directory's piece (u32, little-endian), `SATURN1` and a line feed |
+//! | rows | one block each ([`Cipher`]), in the order in which they were written |
+//! | directory | one block; per row: length of its key (varint), key, length of its block (varint) |
+//! | footer | length of the directory's block (u32, little-endian), `SATURN1` and a line feed |
 //!
-//! Keys are unique, and mean nothing here.
+//! Keys are unique, and opaque to this module.
 
 use std::ops::Range;
 
@@ -16,21 +16,21 @@ use crate::cipher::Cipher;
 use crate::error::ArchiveError;
 
 const MAGIC: [u8; 8] = *b"SATURN1\n";
-/// Bytes behind the directory.
+/// The size of the footer after the directory.
 const END_BYTES: u64 = 12;
-/// Bytes that leave the writer at once.
+/// The writer emits its output in parts of at least this size.
 const TOGETHER: usize = 1 << 20;
 
-/// What to remember of an object: with it, one request fetches the directory.
+/// The sizes of an object, which allow fetching its directory with one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ObjectSummary {
-    /// All of it.
+    /// The total size of the object.
     pub bytes: u64,
-    /// The directory's piece.
+    /// The size of the directory's block.
     pub directory_bytes: u64,
 }
 
-/// Makes an object of rows.
+/// Encodes rows as an object.
 #[derive(Debug)]
 pub struct ObjectWriter {
     name: String,
@@ -41,16 +41,16 @@ pub struct ObjectWriter {
 }
 
 impl ObjectWriter {
-    /// `name`: that of the object to be.
+    /// Creates a writer for the object `name`.
     pub fn new(name: &str, cipher: &Cipher) -> Self {
         let (directory, ready) = (Vec::new(), Vec::new());
         Self { name: name.to_owned(), cipher: cipher.clone(), directory, offset: 0, ready }
     }
 
-    /// Adds a row. Returns bytes of the object, now and then.
+    /// Adds a row. Returns the next part of the object once enough bytes are buffered.
     ///
     /// # Errors
-    /// If it cannot be encrypted.
+    /// If the row cannot be encrypted.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, ArchiveError> {
         let bytes = self.add(value)?;
         put_varint(&mut self.directory, key.len() as u64);
@@ -67,10 +67,10 @@ impl ObjectWriter {
         Ok(bytes)
     }
 
-    /// The last bytes of the object.
+    /// Completes the object, and returns its last bytes.
     ///
     /// # Errors
-    /// If it cannot be encrypted, or is too large.
+    /// If the directory cannot be encrypted or is too large.
     pub fn finish(mut self) -> Result<(Vec<u8>, ObjectSummary), ArchiveError> {
         let directory = std::mem::take(&mut self.directory);
         let directory_bytes = self.add(&directory)?;
@@ -82,24 +82,24 @@ impl ObjectWriter {
     }
 }
 
-/// A row's place.
+/// The location of a row in an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Its key.
+    /// The row's key.
     pub key: Vec<u8>,
-    /// Its piece within the object.
+    /// The byte range of the row's block.
     pub place: Range<u64>,
 }
 
-/// Where an object has its rows.
+/// The directory of an object, which locates its rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directory {
-    /// By their keys.
+    /// The rows, sorted by key.
     pub rows: Vec<Row>,
 }
 
 impl Directory {
-    /// Where it is.
+    /// The byte range of the directory's block.
     pub(crate) fn place(name: &str, summary: &ObjectSummary) -> Result<Range<u64>, ArchiveError> {
         let end = summary.bytes.checked_sub(END_BYTES);
         let start = end.and_then(|end| end.checked_sub(summary.directory_bytes));
@@ -109,7 +109,7 @@ impl Directory {
             .ok_or_else(|| ArchiveError::damaged(name, "it is too short"))
     }
 
-    /// Reads its piece, which begins at `offset`.
+    /// Decodes the directory from its block, which begins at `offset`.
     pub(crate) fn read(
         cipher: &Cipher,
         (name, offset): (&str, u64),
@@ -130,7 +130,7 @@ impl Directory {
         Ok(Self { rows })
     }
 
-    /// The length of the directory, from the last bytes of an object.
+    /// Reads the object's summary from its footer.
     pub(crate) fn summary(name: &str, bytes: u64, end: &[u8]) -> Result<ObjectSummary, ArchiveError> {
         let length = end.strip_suffix(&MAGIC).and_then(|rest| rest.last_chunk().copied());
         let length =
@@ -138,7 +138,7 @@ impl Directory {
         Ok(ObjectSummary { bytes, directory_bytes: u64::from(u32::from_le_bytes(length)) })
     }
 
-    /// How many bytes [`Directory::summary`] needs.
+    /// The number of trailing bytes that [`ObjectDirectory::summary`] needs.
     pub(crate) const END_BYTES: u64 = END_BYTES;
 }
 
@@ -150,7 +150,6 @@ fn take_row(rest: &mut &[u8], at: u64) -> Option<Row> {
     Some(Row { key: key.to_vec(), place: at..end })
 }
 
-/// LEB128.
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

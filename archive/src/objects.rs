@@ -1,4 +1,4 @@
-//! Makes an object of a shard's samples, and uploads it while it is made.
+//! Builds an object from a shard's samples, and uploads it while it is being built.
 
 use std::sync::Arc;
 
@@ -13,23 +13,24 @@ use crate::error::ArchiveError;
 use crate::index::Span;
 use crate::object::ObjectWriter;
 
-/// Pieces of 1 MiB that wait for the network.
+/// Maximum number of 1 MiB parts that are queued for the network.
 const PIECES_WAITING: usize = 8;
 
-/// The sources of a new object.
+/// The inputs for building a new object.
 pub(crate) struct Recipe {
     pub(crate) name: String,
     pub(crate) engine: Engine,
     pub(crate) shard: ShardId,
     pub(crate) span: Span,
     pub(crate) replaced: Arc<Vec<StoredObject>>,
-    /// The last deletion that `replaced` knows of. The engine must be at the same one.
+    /// The last deletion that `replaced` accounts for. The engine must be at the same one.
     pub(crate) deleted_through: u64,
-    /// How many samples it must have, with those that the deletions of `replaced` remove.
+    /// The minimum number of samples of the new object, counting those that the deletions of `replaced`
+    /// remove.
     pub(crate) samples_min: u64,
 }
 
-/// The outcome of an upload. Only with the first one is there an object.
+/// The outcome of an upload. Only the first variant creates an object.
 pub(crate) enum Uploaded {
     Object(ArchivedObject),
     /// No sample is left.
@@ -58,7 +59,7 @@ pub(crate) async fn upload(bucket: &Bucket, recipe: Recipe) -> anyhow::Result<Up
 
 const ENDED: &str = "the upload has ended";
 
-/// Without its last piece, `None`, there is no object. Blocks.
+/// Builds the object and sends its parts. The object is only created after the final `None`. Blocks.
 fn make(
     recipe: &Recipe,
     mut writer: ObjectWriter,

@@ -1,7 +1,7 @@
-//! Hours of samples as Parquet, for tenants that want that: `open/tenant=T/day=D/shard-N.parquet`.
+//! Parquet export of hourly aggregates, for tenants that enable it: `open/tenant=T/day=D/shard-N.parquet`.
 //!
-//! An hour is that of PromQL: `x[1h]` at its end. Only the rise of counters differs: it is what the counter rose since the sample before, so that
-//! hours add up to the whole.
+//! An hour has the same bounds as in PromQL: `x[1h]` evaluated at its end. Only the increase of counters
+//! differs: it is measured from the previous sample, so that the hours add up to the total increase.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,17 +15,17 @@ use crate::index::{DAY_MS, Span};
 use crate::table::TableWriter;
 
 const HOUR_MS: i64 = 3_600_000;
-/// How far back the sample before an hour may be.
+/// How far to look back for the last sample before an hour.
 const BEFORE_MS: i64 = 5 * 60_000;
 const COLUMNS: [&str; 6] = ["count", "min", "max", "avg", "last", "increase"];
 
-/// Where a day of a tenant's samples in a shard is.
+/// The object name of a tenant's table for one shard and day.
 pub(crate) fn name(tenant: &TenantId, shard: ShardId, day: Span) -> String {
     let day = day.key().replace("day/", "day=");
     format!("open/tenant={tenant}/{day}/shard-{:04}.parquet", shard.0)
 }
 
-/// The samples of an hour.
+/// The aggregates of one hour of samples.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Hour {
     end_ms: i64,
@@ -37,7 +37,8 @@ struct Hour {
     increase: f64,
 }
 
-/// The hours of a series from `start` on. Samples before it only say what a counter was.
+/// The hourly aggregates of a series from `start` on. Earlier samples only provide the previous counter
+/// value.
 fn hours(columns: &SeriesColumns, start: i64) -> Vec<Hour> {
     let mut hours: Vec<Hour> = Vec::new();
     let mut before: Option<f64> = None;
@@ -67,12 +68,14 @@ fn hours(columns: &SeriesColumns, start: i64) -> Vec<Hour> {
     hours
 }
 
-/// The samples that the tables of a day need: the first hour needs one before midnight, and the last includes the next midnight.
+/// The time range that the tables of a day need: the first hour needs a sample before midnight, and the last
+/// includes the next midnight.
 pub(crate) fn range(day: Span) -> RangeInclusive<i64> {
     day.start.0 - BEFORE_MS..=day.start.0 + DAY_MS
 }
 
-/// The tables of a day, one for each of the tenants that has samples. `archived`: the objects of its [`range`]. Blocks.
+/// Builds the tables of a day, one for each of `tenants` that has samples. `archived` are the objects in the
+/// day's [`range`]. Blocks.
 pub(crate) fn tables(
     engine: &Engine,
     (shard, day): (ShardId, Span),

@@ -1,6 +1,6 @@
-//! Fetches rows of objects, and keeps them on disk for a while.
+//! Fetches rows of archived objects, and caches them on disk.
 //!
-//! Objects never change, so nothing of them is ever out of date. The cache is empty after a start.
+//! Objects are immutable, so cached data is never out of date. The cache is empty after a restart.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,26 +14,26 @@ use crate::bucket::Bucket;
 use crate::error::ArchiveError;
 use crate::object::{Directory, ObjectSummary, Row};
 
-/// Requests at once.
+/// Maximum number of concurrent requests.
 const REQUESTS: usize = 64;
-/// Rows that are fetched at once by whoever reads all of them.
+/// The number of rows that a sequential read fetches at once.
 const ROWS_TOGETHER: usize = 64;
-/// Directories in memory.
+/// Maximum total number of rows in the cached directories.
 const DIRECTORY_ROWS_MAX: u64 = 1_000_000;
 
-/// See the module's description.
+/// Reads rows of objects, with an in-memory cache of directories and a disk cache of blocks.
 #[derive(Debug)]
 pub struct Reader {
     bucket: Bucket,
     directories: Cache<String, Arc<Directory>>,
     folder: PathBuf,
-    /// By object and offset.
+    /// The cached blocks, by object name and offset.
     pieces: Cache<(Arc<str>, u64), Arc<CachedPiece>>,
     next_file: AtomicU64,
     fetched_bytes: AtomicU64,
 }
 
-/// A file of the cache, which goes when nobody needs it any more.
+/// A cache file, which is removed when its last reference is dropped.
 #[derive(Debug)]
 struct CachedPiece {
     path: PathBuf,
@@ -42,16 +42,17 @@ struct CachedPiece {
 
 impl Drop for CachedPiece {
     fn drop(&mut self) {
-        // The next start empties the folder.
+        // If this fails, the next startup empties the directory.
         let _ = std::fs::remove_file(&self.path);
     }
 }
 
 impl Reader {
-    /// `folder`: of the cache, which has at most `bytes_max`. What is there now is removed.
+    /// Creates a reader with a cache of at most `bytes_max` bytes in `cache_dir`. The directory's current
+    /// content is removed.
     ///
     /// # Errors
-    /// `Unavailable` if the folder cannot be used.
+    /// `Unavailable` if the directory cannot be used.
     pub fn open(bucket: Bucket, folder: PathBuf, bytes_max: u64) -> Result<Self, ArchiveError> {
         let failed = |source: std::io::Error| ArchiveError::Unavailable {
             doing: format!("keep a cache in {} of what is", folder.display()),
@@ -74,10 +75,10 @@ impl Reader {
         })
     }
 
-    /// For whoever reads everything once.
+    /// Creates a reader without a disk cache, for callers that read everything once.
     ///
     /// # Errors
-    /// `Unavailable` if there is no folder for temporary files.
+    /// `Unavailable` if there is no directory for temporary files.
     pub fn without_cache(bucket: Bucket) -> Result<Self, ArchiveError> {
         let folder = std::env::temp_dir().join(format!("saturn-archive-{}", std::process::id()));
         let reader = Self::open(bucket, folder, 0)?;
@@ -85,20 +86,20 @@ impl Reader {
         Ok(reader)
     }
 
-    /// Where the objects are.
+    /// The bucket that holds the objects.
     pub fn bucket(&self) -> &Bucket {
         &self.bucket
     }
 
-    /// Bytes that came from the store, for rows.
+    /// The number of bytes of rows that were fetched from the store.
     pub fn fetched_bytes(&self) -> u64 {
         self.fetched_bytes.load(Ordering::Relaxed)
     }
 
-    /// What an object has. `summary`: if it is known.
+    /// Reads an object's directory. Passing its `summary` saves the requests for the footer.
     ///
     /// # Errors
-    /// `NotFound`, `Damaged`, `Unavailable`.
+    /// `NotFound`, `Corrupt`, `Unavailable`.
     pub async fn directory(
         &self,
         name: &str,
@@ -122,10 +123,11 @@ impl Reader {
         Ok(directory)
     }
 
-    /// Rows of several objects, in the order in which they are wanted. All requests are sent at once, up to a limit.
+    /// Reads rows of several objects, in the requested order. The requests are sent concurrently, up to a
+    /// limit.
     ///
     /// # Errors
-    /// As [`Reader::directory`].
+    /// As [`ObjectReader::directory`].
     pub async fn rows(&self, wanted: &[(&str, &[Row])]) -> Result<Vec<Vec<Vec<u8>>>, ArchiveError> {
         let mut fetched = Vec::with_capacity(wanted.len());
         for (name, rows) in wanted {
@@ -134,10 +136,10 @@ impl Reader {
         futures::stream::iter(fetched).buffered(REQUESTS).try_collect().await
     }
 
-    /// Rows that nobody will want again soon: they leave the cache as it is.
+    /// Fetches rows without using the cache, for rows that will not be needed again soon.
     ///
     /// # Errors
-    /// As [`Reader::directory`].
+    /// As [`ObjectReader::directory`].
     pub async fn fetch(&self, name: &str, rows: &[Row]) -> Result<Vec<Vec<u8>>, ArchiveError> {
         let places: Vec<_> = rows.iter().map(|row| row.place.clone()).collect();
         let fetched = self.bucket.ranges(name, &places).await?;
@@ -146,7 +148,7 @@ impl Reader {
         rows.iter().zip(&fetched).map(unpack).collect()
     }
 
-    /// Rows one after the other, for threads that may block. Requests run on `runtime`.
+    /// Iterates over rows, for threads that may block. Requests run on `runtime`.
     pub fn blocking_rows<'r>(
         &'r self,
         name: &'r str,
@@ -165,7 +167,7 @@ impl Reader {
         for row in rows {
             let cached = self.pieces.get(&(Arc::clone(&object), row.place.start)).await;
             let read = match cached {
-                // A file that cannot be read is as good as none.
+                // An unreadable cache file counts as a cache miss.
                 Some(piece) => tokio::fs::read(&piece.path).await.ok(),
                 None => None,
             };
@@ -189,7 +191,7 @@ impl Reader {
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// Pieces stay encrypted on disk.
+    /// Adds a block to the disk cache. Blocks stay encrypted on disk.
     async fn keep(&self, key: (Arc<str>, u64), bytes: &[u8]) {
         let path = self.folder.join(self.next_file.fetch_add(1, Ordering::Relaxed).to_string());
         let piece = CachedPiece { path, bytes: u32::try_from(bytes.len()).unwrap_or(u32::MAX) };

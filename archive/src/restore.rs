@@ -17,17 +17,17 @@ use crate::view::{ArchiveView, of_kind, summary};
 /// A shard's catalogue.
 #[derive(Debug, Default)]
 pub struct Catalogue {
-    /// Its objects and deletions.
+    /// The objects and deletions that the catalogue lists.
     pub index: ArchiveIndex,
-    /// The highest revision in the store, which may be a later one.
+    /// The highest revision in the store, which may be later than this catalogue's.
     highest: u64,
 }
 
 impl Catalogue {
-    /// The catalogue that was the latest at some time, or is now. It is empty if there was none.
+    /// Reads the catalogue that was the latest at `at_ms`, or the current one. It is empty if there was none.
     ///
     /// # Errors
-    /// If the store fails, or the catalogue is damaged.
+    /// If the store fails, or the catalogue is corrupt.
     pub async fn read(view: &ArchiveView, shard: ShardId, at_ms: Option<i64>) -> Result<Self> {
         let all = view.bucket().list(&ArchiveCatalogue::folder(shard)).await?;
         let highest = all.iter().filter_map(|found| revision_of(&found.name)).max().unwrap_or(0);
@@ -39,7 +39,7 @@ impl Catalogue {
         Ok(Self { index: catalogue.index, highest })
     }
 
-    /// The settings of the cluster, which the catalogues of shard 0 list, as JSON.
+    /// The cluster's settings as JSON. Only the catalogues of shard 0 list them.
     ///
     /// # Errors
     /// If the store fails.
@@ -48,10 +48,11 @@ impl Catalogue {
         Ok(Some(view.bucket().read(&object.name).await?))
     }
 
-    /// The rows with which a new cluster takes the shard over: rules, silences, dashboards, and the index.
+    /// The shard store entries with which a new cluster takes over the shard: rules, silences, dashboards,
+    /// and the index.
     ///
     /// # Errors
-    /// If the store fails, or the object with the rows is damaged.
+    /// If the store fails, or the object with the entries is corrupt.
     pub async fn rows(&self, view: &ArchiveView) -> Result<Vec<StateRow>> {
         let mut rows = Vec::new();
         if let Some(object) = self.index.objects.get(ROWS) {
@@ -76,33 +77,33 @@ impl Catalogue {
         Ok(rows)
     }
 
-    /// Whether the store has a later catalogue than a group knows of.
+    /// Whether the store has a later catalogue than the group's index `own`.
     pub fn is_ahead_of(&self, own: &ArchiveIndex) -> bool {
         self.highest > own.revision()
     }
 
-    /// The rows that remove those objects from an older index that this catalogue does not list any more.
+    /// The writes that remove from an older index the objects that this catalogue no longer lists.
     pub fn superseded(&self, older: &ArchiveIndex) -> Vec<StateRow> {
         let gone = older.objects.keys().filter(|key| !self.index.objects.contains_key(*key));
         gone.flat_map(|key| replace(&mut ArchiveIndex::default(), (key, None), 0)).collect()
     }
 
-    /// The row with which a group continues after its own revision and after all catalogues in the store.
+    /// The write that makes a group continue after its own revision and after all catalogues in the store.
     pub fn next_revision(&self, own: u64) -> StateRow {
         changed(self.highest.max(own) + 1)
     }
 }
 
-/// The days and windows that an index has.
+/// The days and windows for which an index has objects.
 pub fn spans(index: &ArchiveIndex) -> Vec<Span> {
     sample_objects(index).map(|(span, _)| span).collect()
 }
 
-/// Imports the objects that an index has of a span, without samples that were deleted since. Of a day that ends before `raw_from`, only the
-/// downsampled data is imported. Returns the number of raw samples.
+/// Imports the objects that an index lists for a span, without the samples that were deleted since. For a day
+/// that ends before `raw_from`, only the downsampled data is imported. Returns the number of raw samples.
 ///
 /// # Errors
-/// If an object cannot be read, or the engine fails. Nothing of a damaged object is stored.
+/// If an object cannot be read, or the engine fails. No data of a corrupt object is stored.
 pub async fn samples(
     view: &Arc<ArchiveView>,
     engine: &Engine,
@@ -127,7 +128,7 @@ pub async fn samples(
     Ok(samples)
 }
 
-/// Whether the raw samples of an object, or else its downsampled data, stand for all of it.
+/// Whether the object's raw samples (if `wants_raw`) or its downsampled data represent all of its content.
 async fn is_complete(
     view: &ArchiveView,
     span: Span,

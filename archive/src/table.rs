@@ -1,6 +1,7 @@
-//! Tables that others read: Parquet for DuckDB, Spark and pandas.
+//! Writes Parquet files for external tools such as DuckDB, Spark and pandas.
 //!
-//! Each row is of one series and time: `time`, `metric`, `labels` (a map without the metric's name), and numbers.
+//! Each row belongs to one series and timestamp. Its columns are `time`, `metric`, `labels` (a map without
+//! the metric name), and numeric values.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -14,10 +15,10 @@ use parquet::schema::parser::parse_message_type;
 
 use crate::error::ArchiveError;
 
-/// Rows of a group: as many as readers like to have at once.
+/// The number of rows per Parquet row group, a size that suits readers.
 const GROUP_ROWS: usize = 128 * 1024;
 
-/// Writes one file.
+/// Writer of one Parquet file.
 pub struct TableWriter<W: Write + Send> {
     file: SerializedFileWriter<W>,
     rows: Rows,
@@ -29,7 +30,8 @@ struct Rows {
     metrics: Vec<ByteArray>,
     label_names: Vec<ByteArray>,
     label_values: Vec<ByteArray>,
-    /// For each label or row without labels: 1 if there is a label; 1 if it is not the first of its row.
+    /// Parquet definition and repetition levels, one per label or per row without labels: `defined` is 1 if
+    /// there is a label, and `repeated` is 1 if it is not the first of its row.
     defined: Vec<i16>,
     repeated: Vec<i16>,
     numbers: Vec<Vec<f64>>,
@@ -40,10 +42,10 @@ fn failed(error: ParquetError) -> ArchiveError {
 }
 
 impl<W: Write + Send> TableWriter<W> {
-    /// `numbers`: the names of the columns with numbers.
+    /// Starts a file. `numbers` are the names of the numeric columns.
     ///
     /// # Errors
-    /// If nothing can be written.
+    /// If writing fails.
     pub fn new(out: W, numbers: &[&str]) -> Result<Self, ArchiveError> {
         let columns: String = numbers.iter().map(|name| format!("required double {name};\n")).collect();
         let schema = format!(
@@ -63,10 +65,10 @@ impl<W: Write + Send> TableWriter<W> {
         Ok(Self { file, rows: Rows { numbers: vec![Vec::new(); numbers.len()], ..Rows::default() } })
     }
 
-    /// Adds a row. `labels` without the metric's name; as many `numbers` as there are columns.
+    /// Adds a row. `labels` excludes the metric name, and `numbers` has one value per numeric column.
     ///
     /// # Errors
-    /// If nothing can be written.
+    /// If writing fails.
     pub fn push<'l>(
         &mut self,
         time_ms: i64,
@@ -120,7 +122,7 @@ impl<W: Write + Send> TableWriter<W> {
     /// Completes the file.
     ///
     /// # Errors
-    /// If nothing can be written.
+    /// If writing fails.
     pub fn finish(mut self) -> Result<W, ArchiveError> {
         if !self.rows.times.is_empty() {
             self.write_group()?;

@@ -1,4 +1,4 @@
-//! One round of a shard's leader, step by step as `ring/src/records/archive.rs` says.
+//! The archiving round of a shard's leader. It follows the steps in `ring/src/records/archive_index.rs`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const LIST_EVERY: Duration = Duration::from_secs(3600);
 
 /// A shard's Raft group and replicas, as its leader sees them within one term.
 pub trait ShardGroup: Sync {
-    /// The rows whose keys begin with a prefix.
+    /// The shard store entries whose keys begin with `prefix`.
     ///
     /// # Errors
     /// If they cannot be read.
@@ -36,30 +36,30 @@ pub trait ShardGroup: Sync {
     /// If the node does not know the record.
     fn deletions(&self) -> Result<Deletions>;
 
-    /// Changes rows, all or none.
+    /// Writes shard store entries atomically.
     fn write_rows(&self, rows: Vec<StateRow>) -> impl Future<Output = Result<()>> + Send;
 
     /// Copies the samples of a span that this node lacks from a quorum of the replicas.
     fn gather(&self, span: Span) -> impl Future<Output = Result<()>> + Send;
 
-    /// The round has come to one of `saturn_ring::steps::ARCHIVE_STEPS`.
+    /// Failpoint hook, called at each of `saturn_ring::steps::ARCHIVE_STEPS`.
     fn reach(&self, _step: &str) {}
 
     /// Reports the number of objects that this round still has to write.
     fn note_waiting(&self, _objects: usize) {}
 
-    /// An object was uploaded.
+    /// Reports an uploaded object.
     fn note_uploaded(&self, _object: &ArchivedObject) {}
 }
 
 /// The state that a leader keeps between the rounds of its term.
 #[derive(Debug, Default)]
 pub struct LeaderState {
-    /// When the store was listed last.
+    /// The time of the last listing of the store.
     pub(crate) listed: Option<Instant>,
     /// For each span: the version of this node's segments and the revision of its objects when the two were compared.
     pub(crate) compared: HashMap<Span, (u64, u64)>,
-    /// The same for spans that cannot be rewritten without a loss, and why.
+    /// The same versions for spans that cannot be rewritten without losing samples, with the reason.
     refused: HashMap<Span, ((u64, u64), String)>,
 }
 
@@ -69,29 +69,29 @@ impl LeaderState {
         self.listed = None;
     }
 
-    /// Whether the next round does that: the first of a term, and then one each hour.
+    /// Whether the next round lists the store. The first round of a term does, and then one round each hour.
     pub fn is_listing_due(&self) -> bool {
         self.listed.is_none_or(|listed| listed.elapsed() >= LIST_EVERY)
     }
 }
 
-/// Something that a round left undone.
+/// An object that a round could not write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pending {
     /// The key of the object, such as `day/2026-01-31`.
     pub key: String,
-    /// Why.
+    /// The reason for the failure.
     pub reason: String,
-    /// Whether samples are lost from the archive, so that waiting does not help.
+    /// Whether the archive has lost samples, so that waiting will not help.
     pub is_loss: bool,
 }
 
-/// The circumstances of a round.
+/// The inputs of one archiving round.
 #[derive(Debug)]
 pub struct Round<'a> {
     /// The node's view of the archive.
     pub view: &'a Arc<ArchiveView>,
-    /// The node's samples.
+    /// The node's storage engine.
     pub engine: &'a Engine,
     /// The shard.
     pub shard: ShardId,
@@ -99,13 +99,13 @@ pub struct Round<'a> {
     pub writer: (ClusterId, u64),
     /// The wall clock.
     pub now_ms: i64,
-    /// The clock that does not follow doubtful jumps. Every deletion by age uses it.
+    /// The retention clock, which does not follow untrusted clock jumps. Every deletion by age uses it.
     pub retention_ms: i64,
-    /// The tenants that want Parquet tables.
+    /// The tenants with Parquet export enabled.
     pub table_tenants: BTreeSet<TenantId>,
     /// For shard 0: the settings of the cluster, as JSON.
     pub settings: Option<Vec<u8>>,
-    /// Whether lost objects are replaced by whatever the nodes have.
+    /// Whether lost objects are replaced with the samples that the nodes have, even if those are fewer.
     pub accepts_loss: bool,
 }
 
@@ -119,17 +119,18 @@ pub(crate) struct Archiver<'a, G> {
 }
 
 impl<'a> Round<'a> {
-    /// Brings the archive of the shard up to date. The leader must have applied all that its group has committed.
+    /// Brings the shard's archive up to date. The leader must have applied all committed entries of its
+    /// group.
     ///
     /// # Errors
-    /// If the store or the group fails. An error that concerns only one object is returned as pending.
+    /// If the store or the group fails. An error that affects only one object is returned as a pending object.
     pub async fn run<G: ShardGroup>(self, group: &'a G, state: &'a mut LeaderState) -> Result<Vec<Pending>> {
-        // A deletion leaves the record after it has become a row, so this order misses none.
+        // A deletion leaves the record only after it is in the shard store, so this read order misses none.
         let (deletions, rows) = (group.deletions()?, group.rows(PREFIX)?);
         let index = with_deletions(read_index(&rows), &deletions);
         let mut archiver = Archiver { round: self, group, state, index, deletions };
         if !rows.iter().any(|(key, _)| key == LISTED.as_bytes()) {
-            // Deletions become rows only in groups that have an archive.
+            // Only groups that have an archive copy deletions to the shard store.
             archiver.group.write_rows(vec![listed(0)]).await?;
             archiver.deletions = group.deletions()?;
         }
@@ -149,7 +150,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
             self.group.note_waiting(due.len() - at + pending.len());
             let (reason, is_loss) = match self.archive_samples(*span, *version).await {
                 Ok(None) => {
-                    // A lost cluster gets back what is listed.
+                    // Write the catalogue now, because a restore only finds catalogued objects.
                     self.list().await?;
                     continue;
                 }
@@ -174,7 +175,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
     async fn archive_rows(&mut self) -> Result<()> {
         let rows = self.group.rows("")?;
         let rows: Vec<_> = rows.into_iter().filter(|(key, _)| !key.starts_with(PREFIX.as_bytes())).collect();
-        // What happens all the time is no reason for another object, and comes with the next one.
+        // Frequently changing entries do not trigger a new object; they are included in the next one.
         let is_quiet = |key: &[u8]| {
             let key = String::from_utf8_lossy(key);
             !key.starts_with("event/") && !key.contains("/state/")
@@ -211,7 +212,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         self.replace(&[], Some((key, object))).await
     }
 
-    /// Takes objects out of the index, and names one that is uploaded.
+    /// Removes objects from the index, and adds an uploaded one.
     pub(crate) async fn replace(
         &mut self,
         removed: &[String],
@@ -244,7 +245,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         objects_in(&self.index, span.range()).iter().map(|(_, object)| object.revision).max().unwrap_or(0)
     }
 
-    /// Reads the objects of a time range. Also returns why some of them are lost.
+    /// Reads the objects of a time range. Also returns the sample count and error of each lost object.
     pub(crate) async fn load(
         &self,
         range: std::ops::Range<i64>,
@@ -260,7 +261,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
         Ok((objects, lost))
     }
 
-    /// Replaces the objects of a span by their union with the nodes' samples. Returns why not, if that would lose samples.
+    /// Replaces the objects of a span with their union with the nodes' samples. If that would lose samples,
+    /// returns the reason instead.
     async fn archive_samples(&mut self, span: Span, version: u64) -> Result<Option<String>> {
         let Round { shard, accepts_loss, .. } = self.round;
         let versions = (version, self.revision_of(span));
@@ -300,7 +302,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
             self.group.reach("archive: uploaded");
             self.group.note_uploaded(object);
         }
-        // A day is not looked at again once it is named, so its tables come first.
+        // A day is not revisited once it is in the index, so write its Parquet tables first.
         if span.is_day() {
             self.publish(span, Arc::unwrap_or_clone(replaced)).await?;
         }
@@ -312,7 +314,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         Ok(None)
     }
 
-    /// Writes the Parquet tables of a day. `archived`: the objects that its new one replaces.
+    /// Writes the Parquet tables of a day. `archived` are the objects that the day's new object replaces.
     async fn publish(&self, day: Span, mut archived: Vec<StoredObject>) -> Result<()> {
         let Round { shard, view, ref table_tenants, .. } = self.round;
         // A deleted tenant has no settings any more.
@@ -342,7 +344,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         Ok(())
     }
 
-    /// Writes a catalogue, if there is none of the latest revision.
+    /// Writes a catalogue, unless the latest revision already has one.
     async fn list(&mut self) -> Result<()> {
         if !self.index.is_unlisted() {
             return Ok(());
@@ -357,7 +359,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
             .create(&catalogue(*shard, revision), &serde_json::to_vec(&listing)?)
             .await
         {
-            // A leader before has written it, and has not come to the next step.
+            // An earlier leader wrote the catalogue but did not reach the next step.
             Ok(()) | Err(ArchiveError::Exists(_)) => {}
             Err(error) => return Err(error.into()),
         }
@@ -369,7 +371,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 }
 
-/// The change may have taken effect, so the round must end and read the rows again.
+/// Error for a failed index write. The write may have taken effect, so the round must end and read the
+/// entries again.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot change the index of the archive")]
 struct WriteFailed;

@@ -1,4 +1,5 @@
-//! What the archive has of this node's shards, for the storage engine: it reads samples there that are gone here.
+//! A node's view of the archive, through which its storage engine reads samples that are no longer on its
+//! disk.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -20,27 +21,27 @@ use crate::reader::Reader;
 
 /// How long a query waits for the archive.
 const READ_MAX: Duration = Duration::from_secs(10);
-/// How long retention does.
+/// How long the verification before retention waits for the archive.
 const COMPARE_MAX: Duration = Duration::from_secs(600);
-/// After it did not answer, for so long nobody asks.
+/// After the archive was unavailable, no requests are sent for this long.
 const REST: Duration = Duration::from_secs(15);
 
-/// How long an early release is in force. Old days that are imported later stay for their retention.
+/// How long an early eviction stays in force. Old days that are imported later stay for their full retention.
 const RELEASE_HOLDS: Duration = Duration::from_secs(3600);
 
 /// The archived objects of a node's shards.
 #[derive(Debug)]
 pub struct ArchiveView {
     reader: Reader,
-    /// Where requests run; the engine waits for them.
+    /// The runtime on which requests run while the engine waits for them.
     runtime: Handle,
     kept: Option<Duration>,
     shards: RwLock<HashMap<ShardId, ShardView>>,
-    /// Objects that the store has lost or damaged, by name, with the error.
+    /// Missing or corrupt objects, by name, with the error.
     unreadable: Mutex<HashMap<String, String>>,
-    /// Before which time samples go early, and when a node asked for that last.
+    /// For each shard, the early eviction boundary and the time at which a node last requested it.
     releases: Mutex<HashMap<ShardId, (TimestampMs, Instant)>>,
-    /// When it did not answer.
+    /// The time at which the archive was last unavailable.
     failed: Mutex<Option<Instant>>,
 }
 
@@ -48,7 +49,7 @@ pub struct ArchiveView {
 struct ShardView {
     index: Arc<ArchiveIndex>,
     deleted_through: u64,
-    /// The rows by which a change of the index is noticed.
+    /// The entries that reveal a change of the index.
     watched: Vec<KeyValue>,
 }
 
@@ -57,7 +58,7 @@ pub(crate) fn summary(object: &ArchivedObject) -> ObjectSummary {
 }
 
 impl ArchiveView {
-    /// Requests run on `runtime`. `kept`: the archive's own retention.
+    /// Creates a view whose requests run on `runtime`. `retention` is the archive's own retention.
     pub fn new(reader: Reader, runtime: Handle, kept: Option<Duration>) -> Self {
         Self {
             reader,
@@ -70,7 +71,7 @@ impl ArchiveView {
         }
     }
 
-    /// Where the objects are.
+    /// The bucket that holds the objects.
     pub fn bucket(&self) -> &crate::Bucket {
         self.reader.bucket()
     }
@@ -83,8 +84,8 @@ impl ArchiveView {
         &self.runtime
     }
 
-    /// Reloads the index from a shard's Raft group. `rows` reads those with a prefix, and `deletions` must have been read before. Whether
-    /// anything has changed.
+    /// Reloads the index from a shard's Raft group. `rows` reads the shard store entries with a prefix, and
+    /// `deletions` must have been read before. Returns whether anything has changed.
     ///
     /// # Errors
     /// Those of `rows`.
@@ -108,12 +109,12 @@ impl ArchiveView {
         Ok(true)
     }
 
-    /// Forgets the shards that the node no longer holds.
+    /// Removes the shards that the node no longer holds.
     pub fn retain(&self, held: &[ShardId]) {
         self.shards.write().retain(|shard, _| held.contains(shard));
     }
 
-    /// Tries the store again at once, although it failed a moment ago.
+    /// Ends the backoff after a recent failure, so that the next read tries the store again.
     pub fn resume(&self) {
         *self.failed.lock() = None;
     }
@@ -128,7 +129,7 @@ impl ArchiveView {
         self.unreadable.lock().get(&object.name).cloned()
     }
 
-    /// Notes which objects of an index a listing of the store lacks.
+    /// Records which objects of an index are missing from a listing of the store.
     pub(crate) fn note_listing(&self, index: &ArchiveIndex, present: &HashSet<&str>) {
         let mut unreadable = self.unreadable.lock();
         for ArchivedObject { name, .. } in index.objects.values() {
@@ -177,7 +178,7 @@ impl ArchiveView {
         loaded
     }
 
-    /// Lets the samples of a shard before some time go, as far as the archive has them.
+    /// Allows early eviction of a shard's raw samples before `before`, as far as the archive has them.
     pub fn release(&self, shard: ShardId, before: TimestampMs) {
         let before = before.max(self.release_before(shard));
         self.releases.lock().insert(shard, (before, Instant::now()));
@@ -196,7 +197,7 @@ impl ArchiveView {
             .ok_or_else(|| format!("the archive has no samples of shard {shard} from {day} ms on"))
     }
 
-    /// Waits for something from the archive, for threads that may block.
+    /// Waits for a read from the archive, for threads that may block.
     fn wait<T>(
         &self,
         limit: Duration,
@@ -206,7 +207,7 @@ impl ArchiveView {
             return Err("it did not answer a moment ago".into());
         }
         let read = self.runtime.block_on(async { tokio::time::timeout(limit, reading).await });
-        // One damaged object says nothing about the others.
+        // One corrupt object does not mean that the others are unavailable.
         let is_away = matches!(read, Err(_) | Ok(Err(ArchiveError::Unavailable { .. })));
         *self.failed.lock() = is_away.then(Instant::now);
         let read = match read {
@@ -218,7 +219,7 @@ impl ArchiveView {
         })
     }
 
-    /// Some rows of an object, by their keys.
+    /// Reads the rows of an object that `choose` selects, with their keys.
     pub(crate) async fn rows_of(
         &self,
         object: &ArchivedObject,
@@ -236,13 +237,13 @@ pub(crate) fn of_kind(directory: &Directory, kind: ArchivedRow) -> Vec<Row> {
     directory.rows.iter().filter(|row| ArchivedRow::of(&row.key) == Some(kind)).cloned().collect()
 }
 
-/// With its cause.
+/// Formats an error with its cause.
 pub(crate) fn text(error: &ArchiveError) -> String {
     let source = std::error::Error::source(error).map(|source| format!(": {source}"));
     format!("{error}{}", source.unwrap_or_default())
 }
 
-/// The series and samples of an object. Blocks.
+/// Verifies an object and counts its series and samples. Blocks.
 fn count(object: &StoredObject) -> Result<(u64, u64), saturn_storage::StorageError> {
     let rows = |kind| {
         object

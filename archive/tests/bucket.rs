@@ -1,4 +1,5 @@
-//! Objects in a folder: the same calls as with any store. `chaos-tests/tests/it/archive/` has a real S3 server.
+//! Tests of the bucket on a local directory, with the same calls as for any store.
+//! `chaos-tests/tests/it/archive/` uses a real S3 server.
 
 use saturn_archive::{ArchiveError, Bucket, Cipher, ObjectWriter, Reader};
 use tokio::sync::mpsc;

@@ -1,4 +1,5 @@
-//! One shard on three replicas. Engines and archive are real; the Raft group is a map, and repair calls the engines directly.
+//! A test cluster with one shard on three replicas. Engines and archive are real; the Raft group is a map,
+//! and repair calls the engines directly.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -178,7 +179,7 @@ impl Cluster {
         Group { state: &self.state, peers: Peers { own, engines: Arc::clone(&self.engines) } }
     }
 
-    /// Stops a replica without a flush. If it led, another one takes over.
+    /// Stops a replica without a flush. If it was the leader, another one takes over.
     pub(crate) fn stop(&mut self, replica: usize) {
         let engine = self.engines.lock()[replica].take();
         drop(engine);
@@ -220,7 +221,7 @@ impl Cluster {
         self.refresh()
     }
 
-    /// Lets every node see the group's rows.
+    /// Refreshes every node's archive view from the group's entries.
     pub(crate) fn refresh(&self) -> Result<()> {
         for (replica, engine) in self.up() {
             let group = self.group(replica);
@@ -268,7 +269,7 @@ impl Cluster {
         self.leader.0
     }
 
-    /// A round of the leader, whose wall clock is ahead by `jump_ms`.
+    /// Runs an archiving round on the leader, whose wall clock is ahead by `jump_ms`.
     pub(crate) fn upload(&mut self, jump_ms: i64, accepts_loss: bool) -> Result<Vec<Pending>> {
         let (leader, retention_ms) = (self.leader.0, self.now_ms.load(Ordering::Relaxed));
         let (engine, mut state) =

@@ -1,7 +1,9 @@
-//! Random sequences of everything that happens to old samples, on three real storage engines and a real archive in a folder.
+//! Randomized lifecycle tests: sequences of all operations on old samples, with three real storage engines
+//! and a real archive in a directory.
 //!
-//! After each step, the replicas' query results are compared with a reference model, and the archive may have shrunk only by deletions.
-//! `SATURN_SEQUENCES` sets how many sequences run, and `SATURN_SEED` the first.
+//! After each step, the replicas' query results are compared with a reference model, and the archive may have
+//! shrunk only by deletions. `SATURN_SEQUENCES` sets how many sequences run, and `SATURN_SEED` the first
+//! seed.
 
 mod cluster;
 mod old_objects;

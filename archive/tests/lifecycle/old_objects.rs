@@ -1,4 +1,4 @@
-//! Objects that version 0.2.0 wrote, and objects that lack some of a node's series.
+//! Tests with objects that version 0.2.0 wrote, and with objects that lack some of a node's series.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The reference model: the samples that must exist, and those that may.
+//! The reference model of the lifecycle tests: the samples that must exist, and those that may.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -16,7 +16,7 @@ pub(crate) const HOUR: i64 = 60 * MINUTE;
 pub(crate) const DAY: i64 = 24 * HOUR;
 pub(crate) const SERIES: usize = 4;
 
-/// A series and a time.
+/// A series number and a timestamp.
 pub(crate) type Sample = (usize, i64);
 
 pub(crate) fn tenant(series: usize) -> TenantId {
@@ -50,16 +50,17 @@ fn value(time: i64) -> f64 {
     (time / MINUTE * 7 % 23) as f64
 }
 
-/// The end of the period of this length that a time belongs to.
+/// The end of the period of this length that contains `time`.
 pub(crate) fn period_end(time: i64, period: i64) -> i64 {
     (time + period - 1).div_euclid(period) * period
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reference {
-    /// Acknowledged, and neither deleted nor expired.
+    /// Samples that were acknowledged, and neither deleted nor expired.
     pub(crate) must: BTreeSet<Sample>,
-    /// These, and those that were rejected, expired, or in the period of a deleted one.
+    /// The samples of `must`, plus those that were rejected, have expired, or share a period with a deleted
+    /// sample.
     pub(crate) may: BTreeSet<Sample>,
 }
 
@@ -71,7 +72,8 @@ impl Reference {
         self.may.retain(|(of, time)| *of != series || !range.contains(time));
     }
 
-    /// Compares a query result with the model: the count and the sum of each quarter of a day, and the stored samples.
+    /// Compares a query result with the model: the count and the sum of each six-hour period, and the stored
+    /// samples.
     pub(crate) fn check(
         &self,
         series: usize,
@@ -128,7 +130,7 @@ impl Reference {
     }
 }
 
-/// A time as its day and time of day.
+/// Formats a timestamp as day and time of day.
 pub(crate) fn clock(time: i64) -> String {
     format!("{}/{:02}:{:02}", time / DAY, time % DAY / HOUR, time % HOUR / MINUTE)
 }

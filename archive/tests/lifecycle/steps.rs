@@ -1,4 +1,4 @@
-//! The steps of a sequence, and the checks after each.
+//! The steps of a lifecycle test sequence, and the checks after each step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -40,7 +40,7 @@ pub(crate) struct Sequence {
     is_archive_away: bool,
     /// Days of which the store has lost an object that is not replaced yet.
     lost_days: BTreeSet<i64>,
-    /// The raw samples of each day in the latest catalogue.
+    /// The number of raw samples of each day in the latest catalogue.
     archive_floor: BTreeMap<i64, u64>,
     /// How many samples of each day were deleted since the last complete upload.
     deleted: BTreeMap<i64, u64>,
@@ -150,7 +150,7 @@ impl Sequence {
         self.write(series, times)
     }
 
-    /// Writes to the replicas that are up. Now and then one of three misses it.
+    /// Writes to the replicas that are up. Sometimes one of three misses the write.
     fn write(&mut self, series: usize, times: Vec<i64>) -> Result<()> {
         let (mut up, batch) = (self.cluster.up(), Arc::new(batch(series, &times)));
         if up.len() == REPLICAS && self.below(3) == 0 {
@@ -189,7 +189,7 @@ impl Sequence {
             *self.deleted.entry(time / DAY).or_default() += 1;
         }
         self.reference.delete(series, &range);
-        // Until the next upload, a restore may bring them back.
+        // Until the next upload, a restore may bring the deleted samples back.
         let may = self.archived.may.clone();
         self.archived.delete(series, &range);
         self.archived.may = may;
@@ -232,7 +232,7 @@ impl Sequence {
 
     fn compact(&mut self) -> Result<()> {
         let replica = self.one_of(REPLICAS);
-        // Spans of 32 days are joined once they are over.
+        // Spans of 32 days get a tier compaction once they have ended.
         if self.below(8) == 0 {
             self.cluster.now_ms.store(40 * DAY, Ordering::Relaxed);
             self.say("a month passes".into());
@@ -251,7 +251,7 @@ impl Sequence {
         Ok(engine.maintain(TimestampMs(self.cluster.now_ms.load(Ordering::Relaxed)))?)
     }
 
-    /// Lets all background work run, as some quiet minutes would.
+    /// Runs all background work, as a few idle minutes would.
     fn settle(&mut self) -> Result<()> {
         self.repair_all()?;
         for _ in 0..2 {
@@ -262,7 +262,7 @@ impl Sequence {
         self.cluster.up().iter().try_for_each(|(_, engine)| self.maintain(engine, true))
     }
 
-    /// `saturnctl archive save`.
+    /// Runs an archiving round, as `saturnctl archive save` does.
     fn upload(&mut self, jump_ms: i64) -> Result<()> {
         let Some(engine) = self.cluster.engine(self.cluster.leader()).filter(|_| self.cluster.has_archive)
         else {
@@ -352,7 +352,8 @@ impl Sequence {
         Ok(())
     }
 
-    /// A wiped disk heals from all other replicas. A move copies the replica that leaves, and then heals in the same way.
+    /// Replaces a replica's disk. A wiped disk is repaired from all other replicas. A move first copies the
+    /// departing replica, and is then repaired in the same way.
     fn replace_disk(&mut self) -> Result<()> {
         self.start_all()?;
         let (replica, is_move) = (self.one_of(REPLICAS), self.below(2) == 0);
@@ -383,11 +384,12 @@ impl Sequence {
         self.cluster.form_anew()?;
         self.behind.clear();
         self.reference = self.archived.clone();
-        // The new cluster takes a write before the restore reaches its day.
+        // The new cluster accepts a write before the restore reaches its day.
         if self.below(3) == 0 {
             self.write_late()?;
             let late: Vec<Sample> = self.reference.must.difference(&self.archived.must).copied().collect();
-            // It cannot be told from a duplicate if it lies in a gap of the data that is attached then.
+            // The sample cannot be distinguished from a duplicate if it lies in a gap of the data that is
+            // then attached.
             late.iter().for_each(|sample| _ = self.reference.must.remove(sample));
         }
         self.cluster.restore(raw_from)
@@ -429,7 +431,7 @@ impl Sequence {
         (0..REPLICAS).try_for_each(|replica| self.repair(replica))
     }
 
-    /// Checks the result of each replica that is not behind, and the merged result of each pair.
+    /// Checks the result of each replica that is not lagging, and the merged result of each pair.
     fn check(&mut self) -> Result<()> {
         self.cluster.refresh()?;
         let up = self.cluster.up();
