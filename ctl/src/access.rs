@@ -1,4 +1,4 @@
-//! Who may use the cluster: keys, certificates, and the log of what was done.
+//! Access control commands: API keys, certificates and the audit log.
 
 pub(crate) mod audit;
 pub(crate) mod certificate;

@@ -1,4 +1,4 @@
-//! `saturnctl agents`: the hosts of a tenant, their tags and their remote configurations.
+//! `saturnctl agents`: lists a tenant's agents, and manages their tags and remote configurations.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -112,7 +112,8 @@ fn pairs(pairs: &BTreeMap<String, String>) -> String {
     pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",")
 }
 
-/// Hosts write these texts, and must not steer the operator's terminal.
+/// Replaces control characters. Agents supply these strings, and must not be able to control the operator's
+/// terminal.
 fn printable(text: String) -> String {
     text.replace(|next: char| next.is_control() && next != '\n', " ")
 }

@@ -1,4 +1,4 @@
-//! Commands about rules and alerts: files before they are in force, and what a cluster makes of them.
+//! Commands for rules and alerts: offline checks of their files, and their state in a running cluster.
 
 pub(crate) mod alerts;
 pub(crate) mod rules;

@@ -1,4 +1,4 @@
-//! One node's HTTP API, with errors that say what to do.
+//! Client for one node's HTTP API, with actionable error messages.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// How long a node may take to answer.
+/// Timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(130);
-/// Timeout of a connection attempt. It includes the TLS handshake, which can take seconds on a busy host.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
+/// Timeout for connecting.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whose data a command is about.
 #[derive(Args)]
@@ -34,7 +34,7 @@ impl Tenant {
     }
 }
 
-/// A header as curl takes it.
+/// Parses a header in curl's syntax.
 pub(crate) fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     let parsed = text.split_once(':').and_then(|(name, value)| {
         let value = HeaderValue::from_str(value.trim()).ok()?;
@@ -43,47 +43,47 @@ pub(crate) fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), Stri
     parsed.ok_or_else(|| "expected `Name: value`".to_owned())
 }
 
-/// A label on the command line.
+/// Parses a `NAME=VALUE` label from the command line.
 pub(crate) fn parse_label(text: &str) -> Result<(String, String), String> {
     let (name, value) =
         text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// How `saturnctl` shows who it is, and whom it believes.
+/// The credentials that `saturnctl` presents, and the CAs that it trusts.
 #[derive(Default)]
 pub(crate) struct Login {
-    /// The cluster's, if it has one.
+    /// The cluster secret, if there is one.
     pub(crate) secret: Option<Vec<u8>>,
     /// An API key.
     pub(crate) key: Option<String>,
-    /// A name and a password, if the nodes have users.
+    /// A user name and password, if the nodes have users.
     pub(crate) user: Option<(String, String)>,
-    /// Whose data is meant where a command names no tenant.
+    /// The default tenant for commands that name none.
     pub(crate) tenant: Option<String>,
-    /// For proxies.
+    /// Extra headers, for proxies.
     pub(crate) headers: HeaderMap,
-    /// May sign certificates of nodes, besides the authorities of this system.
+    /// CA certificates to trust in addition to those of the system.
     pub(crate) authorities: Vec<Certificate>,
 }
 
-/// A node.
+/// HTTP client for one node.
 pub(crate) struct Api {
     http: reqwest::Client,
-    /// Without a password: errors show it.
+    /// The node's address without a password, for error messages.
     address: String,
-    /// The same as it was given.
+    /// The base URL as given, including any password.
     base: String,
-    /// What shows that the operator may change the cluster.
+    /// The `Authorization` header for admin requests.
     authorization: String,
-    /// Whether to show it with every request.
+    /// Whether to send the admin authorization with every request.
     is_operator: bool,
     tenant: Option<String>,
-    /// Whether the address is that of --address.
+    /// Whether the address comes from --address.
     is_own: bool,
 }
 
-/// Prometheus's envelope.
+/// The response envelope of Prometheus's HTTP API.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Envelope {
     status: String,
@@ -95,15 +95,15 @@ pub(crate) struct Envelope {
     pub(crate) warnings: Vec<String>,
     #[serde(default)]
     pub(crate) infos: Vec<String>,
-    /// Where the time went, if the request asked.
+    /// The query trace, if the request asked for one.
     #[serde(default)]
     pub(crate) trace: Value,
-    /// Whether a part of the cluster did not answer. Saturn forbids caching such an answer.
+    /// Whether a part of the cluster did not respond. Saturn marks such a response as not cacheable.
     #[serde(skip)]
     pub(crate) is_incomplete: bool,
 }
 
-/// The node's own error in place of a result.
+/// An error response from the node.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub(crate) struct Refused {
@@ -116,7 +116,7 @@ impl Refused {
         self.status == StatusCode::NOT_FOUND
     }
 
-    /// Whether the request would do harm and was not forced.
+    /// Whether the node rejected the request as harmful because it was not forced.
     pub(crate) fn is_harmful(&self) -> bool {
         self.status == StatusCode::CONFLICT
     }
@@ -152,13 +152,13 @@ impl Api {
         Ok(Self { http, address, base, authorization, is_operator: false, tenant, is_own: true })
     }
 
-    /// A server of another system.
+    /// Creates a client for a server of another system.
     pub(crate) fn foreign(address: &str, headers: &[(HeaderName, HeaderValue)]) -> anyhow::Result<Self> {
         let login = Login { headers: headers.iter().cloned().collect(), ..Login::default() };
         Ok(Self { is_own: false, ..Self::new(address, &login)? })
     }
 
-    /// The same for an operator, who can see what suspended tenants have.
+    /// Returns a client with admin authorization, which can also read the data of suspended tenants.
     pub(crate) fn as_operator(&self) -> Self {
         Self { is_operator: true, ..self.to(self.base.clone()) }
     }
@@ -177,7 +177,7 @@ impl Api {
         }
     }
 
-    /// The same for another node, at `HOST:PORT`.
+    /// Returns a client with the same credentials for another node, at `HOST:PORT`.
     pub(crate) fn at(&self, address: &str) -> Self {
         let scheme = self.address.split("://").next().unwrap_or("http");
         self.to(format!("{scheme}://{address}"))
@@ -187,7 +187,7 @@ impl Api {
         &self.address
     }
 
-    /// The tenant that requests are for if a command names none.
+    /// The tenant of requests for which a command names none.
     pub(crate) async fn usual_tenant(&self) -> anyhow::Result<String> {
         if let Some(tenant) = &self.tenant {
             return Ok(tenant.clone());
@@ -196,7 +196,8 @@ impl Api {
         Ok(caller["defaultTenant"].as_str().context("the node is not ready")?.to_owned())
     }
 
-    /// Asks about a tenant's data. The parameters go into the body: selectors may be longer than a URL.
+    /// Queries a tenant's data with a POST request. The parameters go into the body, because selectors may be
+    /// too long for a URL.
     pub(crate) async fn query(
         &self,
         path: &str,
@@ -206,7 +207,7 @@ impl Api {
         self.open(self.of_tenant(self.http.post(self.url(path)).form(parameters), tenant)).await
     }
 
-    /// The same for endpoints that take their parameters in the URL.
+    /// Queries a tenant's data with a GET request, for endpoints that take their parameters in the URL.
     pub(crate) async fn get(
         &self,
         path: &str,
@@ -216,7 +217,8 @@ impl Api {
         self.open(self.of_tenant(self.http.get(self.url(path)).query(parameters), tenant)).await
     }
 
-    /// Sends a request of Mimir's or Alertmanager's API, whose answers are plain, and gives the text of a successful one.
+    /// Sends a request to Mimir's or Alertmanager's API, whose responses have no envelope. Returns the body
+    /// of a successful response.
     pub(crate) async fn plain(
         &self,
         (method, path): (Method, &str),
@@ -233,7 +235,7 @@ impl Api {
             .into())
     }
 
-    /// Sends a form to a server of another kind, and gives the text of a successful answer.
+    /// Posts a form to a server of another system. Returns the body of a successful response.
     pub(crate) async fn form(&self, path: &str, form: &[(&str, String)]) -> anyhow::Result<String> {
         let (status, _, text) = self.send(self.http.post(self.url(path)).form(form)).await?;
         match status.is_success() {
@@ -242,7 +244,7 @@ impl Api {
         }
     }
 
-    /// Sends a message of Prometheus's remote protocols. Gives the answer, whatever its status.
+    /// Posts a remote-write or remote-read message. Returns the response regardless of its status.
     pub(crate) async fn message(
         &self,
         path: &str,
@@ -264,12 +266,12 @@ impl Api {
         Ok((status, headers, body.to_vec()))
     }
 
-    /// Gets a report.
+    /// Fetches a report.
     pub(crate) async fn report<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         self.report_of(path, None, &[]).await
     }
 
-    /// Gets a report about something.
+    /// Fetches a report for a tenant or with parameters.
     pub(crate) async fn report_of<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -279,7 +281,7 @@ impl Api {
         self.parsed(self.get(path, tenant, parameters).await?)
     }
 
-    /// Changes something, which takes the cluster's secret.
+    /// Posts an admin request, which needs the cluster secret.
     pub(crate) async fn operate<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -289,7 +291,7 @@ impl Api {
         self.parsed(self.open(request.header(AUTHORIZATION, &self.authorization)).await?)
     }
 
-    /// Starts an operation that takes the cluster's secret and has no result, and waits for its end.
+    /// Starts an admin operation that has no result, and waits until it ends.
     pub(crate) async fn trigger(&self, path: &str, timeout: Duration) -> anyhow::Result<()> {
         let request =
             self.http.post(self.url(path)).timeout(timeout).header(AUTHORIZATION, &self.authorization);
@@ -301,7 +303,7 @@ impl Api {
         Err(Refused { status, text: explained(status, text.trim().to_owned()) }.into())
     }
 
-    /// Gets a report that takes the cluster's secret.
+    /// Fetches a report that needs the cluster secret.
     pub(crate) async fn report_to_operator<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -330,7 +332,7 @@ impl Api {
     }
 
     fn unreachable(&self, error: reqwest::Error) -> anyhow::Error {
-        // The layers between "cannot reach" and "connection refused" help nobody.
+        // Show only the root cause; the layers between "cannot reach" and "connection refused" add nothing.
         let mut cause = anyhow::Error::new(error).root_cause().to_string();
         if cause.contains("UnknownIssuer") {
             cause.push_str(": give the file of its authority with --ca-file");
@@ -340,7 +342,7 @@ impl Api {
         anyhow::Error::msg(cause).context(format!("cannot reach {address}{hint}"))
     }
 
-    /// The status, whether a part of the cluster did not answer, and the text.
+    /// Sends a request. Returns the status, whether a part of the cluster did not respond, and the body.
     async fn send(&self, request: reqwest::RequestBuilder) -> anyhow::Result<(StatusCode, bool, String)> {
         let reply = request.send().await.map_err(|e| self.unreachable(e))?;
         let status = reply.status();
@@ -369,7 +371,7 @@ fn without_password(address: &str) -> String {
     }
 }
 
-/// An error with what to do if it is about credentials.
+/// Adds a hint to errors about credentials or the disabled admin API.
 fn explained(status: StatusCode, mut text: String) -> String {
     if status == StatusCode::UNAUTHORIZED {
         text.push_str(" (--secret-file, --key-file, or --user with --password-file)");

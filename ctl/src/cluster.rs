@@ -1,4 +1,4 @@
-//! Commands about the nodes of a cluster: which there are, what they hold, and how they are.
+//! Commands for the nodes of a cluster: membership, shards, storage, archive and health.
 
 pub(crate) mod archive;
 pub(crate) mod clock;

@@ -1,4 +1,4 @@
-//! `saturnctl dashboard`: dashboards as files, and marks on their graphs.
+//! `saturnctl dashboard`: loads and prints dashboards as files, and adds annotations to their graphs.
 
 use std::path::PathBuf;
 
@@ -80,12 +80,13 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// Grafana's uids are letters, digits, `-` and `_`.
+/// The API path of a dashboard. Grafana's UIDs consist of letters, digits, `-` and `_`, so they need no
+/// escaping.
 fn path_of(uid: &str) -> String {
     format!("{PATH}/{uid}")
 }
 
-/// What is wrong with the queries of all panels in a part of a dashboard.
+/// The parse errors of the queries of all panels in a part of a dashboard.
 fn wrong_queries(part: &Value) -> Vec<String> {
     let is_of_logs = |owner: &Value| owner["datasource"]["type"] == "loki";
     let targets = part["targets"].as_array().into_iter().flatten();
@@ -98,7 +99,8 @@ fn wrong_queries(part: &Value) -> Vec<String> {
     own.chain(lists.chain(part.get("dashboard")).flat_map(wrong_queries)).collect()
 }
 
-/// A query with a duration for each variable in square brackets. `None`: it has a variable that could be anything.
+/// Substitutes a duration for each variable in square brackets. Returns `None` if the query has a variable
+/// that could be anything.
 fn with_durations(query: &str) -> Option<String> {
     let (mut plain, mut open, mut chars) = (String::new(), None, query.chars().peekable());
     while let Some(c) = chars.next() {
@@ -148,7 +150,7 @@ pub(crate) async fn run(api: &Api, command: &DashboardCommand, output: Output) -
             for file in files {
                 let body = String::from_utf8(read(file)?)
                     .with_context(|| format!("{} is no text", file.display()))?;
-                // The node says what is wrong with a file that is no dashboard.
+                // If the file is not a dashboard, the node reports the error.
                 let mistakes = wrong_queries(&serde_json::from_str(&body).unwrap_or_default());
                 let stored = api.plain((Method::POST, PATH), tenant.name(), body).await;
                 let stored = stored.with_context(|| format!("cannot store {}", file.display()))?;

@@ -1,8 +1,8 @@
-//! `saturnctl`: the operator's command line.
+//! `saturnctl`: the command-line tool for operators.
 //!
-//! It speaks the HTTP API of any one node; `storage` and `audit` look into a data directory instead, `rules`,
-//! `promql test` and `promql expand` need neither.
-//! How commands end and what they print is in [`terminal`]; `docs/saturnctl.md` shows every command.
+//! It uses the HTTP API of any one node. `storage` and `audit` read a data directory instead, and `rules`,
+//! `promql test` and `promql expand` need neither. Output and exit codes are in [`terminal`];
+//! `docs/saturnctl.md` shows every command.
 
 mod access;
 mod agents;
@@ -37,7 +37,7 @@ use crate::tenant::metrics;
 use crate::terminal::exit::{self, Exit};
 use crate::terminal::output::{self, Output};
 
-/// Over the flags that all commands have.
+/// The help heading of the flags that all commands have.
 const GLOBAL: &str = "Global options";
 const ADDRESS: &str = "http://127.0.0.1:9090";
 const EXAMPLES: &str = "\
@@ -175,7 +175,7 @@ fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
     std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))
 }
 
-/// Who shows what to whom: one credential on the command line stands for all of those in the profile.
+/// Loads the credentials. Any credential on the command line replaces all of those in the profile.
 fn login(cli: &Cli, profile: &Profile) -> anyhow::Result<Login> {
     let is_given = cli.secret_file.is_some() || cli.key_file.is_some() || cli.user.is_some();
     let Profile { secret_file, key_file, user, password_file, .. } = if is_given {
@@ -204,7 +204,7 @@ fn login(cli: &Cli, profile: &Profile) -> anyhow::Result<Login> {
     })
 }
 
-/// As nodes read it: the first line, without white space at its ends. A second one is there during a rotation.
+/// Reads a secret as the nodes do: the first line, trimmed. A second line exists during a rotation.
 fn read_secret(file: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(read_secrets(file)?.swap_remove(0))
 }
@@ -223,7 +223,8 @@ fn read_secrets(file: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
 async fn run(cli: Cli) -> anyhow::Result<Exit> {
     let profile = Profile::read(cli.profile.as_deref())?;
     let address = cli.address.as_ref().or(profile.address.as_ref()).map_or(ADDRESS, String::as_str);
-    // Commands that never ask a node need no credentials: `certificate create` makes the file of SATURN_CA_FILE.
+    // Defer errors, because offline commands need no credentials: `certificate create` creates the file that
+    // SATURN_CA_FILE names.
     let api = login(&cli, &profile).and_then(|login| Api::new(address, &login));
     match cli.command {
         Command::Query(command) => query::run(&api?, &command, cli.output).await,
@@ -274,7 +275,7 @@ mod tests {
 
     use super::*;
 
-    /// `ring drain` and the like: all commands that do something, with their definitions.
+    /// Collects all runnable commands, such as `ring drain`, with their definitions.
     fn commands(parent: &str, command: &clap::Command, found: &mut Vec<(String, clap::Command)>) {
         for child in command.get_subcommands().filter(|child| child.get_name() != "help") {
             let path = format!("{parent} {}", child.get_name());
@@ -327,7 +328,7 @@ mod tests {
         assert!(folder.path().join("ca.crt").exists());
     }
 
-    /// The help of a command and of all below it. Only the first shows the flags that all have.
+    /// The help of a command and of all its subcommands. Only the first shows the global flags.
     fn help(path: &str, command: &clap::Command) -> String {
         let mut alone = command.clone().bin_name(path).mut_args(|arg| arg.hide_env_values(true));
         let own = format!(
@@ -358,7 +359,7 @@ mod tests {
         );
     }
 
-    /// A value's name says what to type, and the same name means the same everywhere.
+    /// A value's name says what to type, and the same name has the same meaning everywhere.
     #[test]
     fn values_of_flags_have_names_that_are_known() {
         const KNOWN: [&str; 12] = [

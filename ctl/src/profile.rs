@@ -1,6 +1,7 @@
-//! Profiles: what `saturnctl` needs to know of each cluster, by name.
+//! Profiles: named connection settings for each cluster.
 //!
-//! The file is `~/.config/saturn/saturnctl.yaml`, or what `SATURNCTL_CONFIG` names. Flags and environment variables win.
+//! The file is `~/.config/saturn/saturnctl.yaml`, or the one that `SATURNCTL_CONFIG` names. Flags and
+//! environment variables take precedence.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,16 +11,16 @@ use serde::Deserialize;
 
 use crate::terminal::exit::WrongUsage;
 
-/// The file.
+/// The content of the profiles file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Profiles {
-    /// The one that counts without `--profile`.
+    /// The profile to use without `--profile`.
     default: Option<String>,
     profiles: BTreeMap<String, Profile>,
 }
 
-/// One cluster, and who the operator is there. The names are those of the flags.
+/// The address of one cluster and the operator's credentials for it. The field names are those of the flags.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Profile {
@@ -33,7 +34,7 @@ pub(crate) struct Profile {
 }
 
 impl Profile {
-    /// The profile of a name, or the default one. Without a file there is an empty one.
+    /// Loads the profile with this name, or the default one. Without a file, returns an empty profile.
     pub(crate) fn read(name: Option<&str>) -> anyhow::Result<Self> {
         let Some(path) = path() else { return Ok(Self::default()) };
         let text = match std::fs::read_to_string(&path) {

@@ -1,7 +1,8 @@
-//! `saturnctl promql diff`: the same range queries to two servers, compared answer by answer.
+//! `saturnctl promql diff`: sends the same range queries to two servers and compares their results.
 //!
-//! Rules as in Prometheus's compliance tester: label sets and times must be equal, values within a relative
-//! 0.00001, NaN equals NaN; a query that is expected to fail must fail on both sides.
+//! The rules are those of Prometheus's compliance tester: label sets and timestamps must be equal, values
+//! must agree within a relative 0.00001, and NaN equals NaN. A query that is expected to fail must fail on
+//! both sides.
 
 mod expand;
 mod test;
@@ -24,7 +25,7 @@ use test::Test;
 
 /// Largest relative difference of two values that count as equal.
 const TOLERANCE: f64 = 0.00001;
-/// The newest samples may not have reached both servers.
+/// The default range ends two minutes ago, because the newest samples may not have reached both servers.
 const DEFAULT_RANGE: DefaultRange =
     DefaultRange { length: Duration::from_secs(600), age: Duration::from_secs(120) };
 
@@ -74,18 +75,18 @@ pub(crate) struct Diff {
 #[derive(Debug, Deserialize)]
 struct Query {
     expr: String,
-    /// Whether the query is wrong and must be refused.
+    /// Whether the query is invalid and must be rejected.
     #[serde(default)]
     fail: bool,
 }
 
-/// How the answers to one query compare.
+/// The comparison of the two results of one query.
 #[derive(Debug, Serialize)]
 struct Verdict {
     expr: String,
-    /// `None`: they agree.
+    /// The first difference, or `None` if the results agree.
     difference: Option<String>,
-    /// Neither answer has a series, which proves little.
+    /// Whether both results are empty, which proves little.
     empty: bool,
 }
 
@@ -106,7 +107,7 @@ async fn diff(api: &Api, args: &Diff, output: Output) -> anyhow::Result<Exit> {
     let other = args.test.as_ref().map(|address| Api::foreign(address, &[])).transpose()?;
     let test = other.as_ref().unwrap_or(api);
     let (start, end) = args.range.bounds_ms(&DEFAULT_RANGE)?;
-    // VictoriaMetrics and Mimir move the times of an answer to multiples of the step.
+    // Align the range, because VictoriaMetrics and Mimir move result timestamps to multiples of the step.
     let past_step = if args.range.is_relative() { start.rem_euclid(time::millis(args.step)) } else { 0 };
     let (start, end) = (start - past_step, end - past_step);
     let mut verdicts = Vec::new();
@@ -152,14 +153,14 @@ fn describe(verdicts: &[Verdict]) -> String {
 /// A series of a matrix: its labels and its samples, floats before histograms.
 type Series<'a> = (String, Vec<&'a Value>);
 
-/// The first difference between two matrices, if there is one. The order of series does not count.
+/// The first difference between two matrices, if there is one. The order of series is ignored.
 fn compare(wanted: &Value, got: &Value, ignored_labels: &[String]) -> Option<String> {
     let (wanted, mut got) = (by_labels(wanted, ignored_labels), by_labels(got, ignored_labels));
     if wanted.len() != got.len() {
         return Some(format!("{} series, expected {}", got.len(), wanted.len()));
     }
     for (index, (labels, points)) in wanted.iter().enumerate() {
-        // Without the ignored labels, several series may have the same ones: any of them will do.
+        // Without the ignored labels, several series may have the same label set; any of them may match.
         let mut alike = got[index..].iter().take_while(|(other, _)| other == labels);
         match alike.position(|(_, other)| same_points(points, other)) {
             Some(offset) => got.swap(index, index + offset),
@@ -181,7 +182,7 @@ fn difference((wanted_labels, wanted): &Series<'_>, (got_labels, got): &Series<'
     format!("{got} of {got_labels}, expected {wanted}")
 }
 
-/// Series sorted by the labels that count.
+/// The series of a matrix, sorted by their labels without the ignored ones.
 fn by_labels<'a>(matrix: &'a Value, ignored_labels: &[String]) -> Vec<Series<'a>> {
     let series = |one: &'a Value| {
         let mut labels = one["metric"].clone();
@@ -201,8 +202,8 @@ fn same_points(wanted: &[&Value], got: &[&Value]) -> bool {
     wanted.len() == got.len() && wanted.iter().zip(got).all(|(wanted, got)| same(wanted, got))
 }
 
-/// Whether two samples, or parts of them, agree. Sample values are texts; times and kinds of buckets are numbers, and
-/// must be equal.
+/// Whether two samples, or parts of them, agree. Sample values are strings; timestamps and bucket kinds are
+/// numbers, and must be equal.
 fn same(wanted: &Value, got: &Value) -> bool {
     match (wanted, got) {
         (Value::String(wanted), Value::String(got)) => match (wanted.parse(), got.parse()) {

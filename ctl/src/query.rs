@@ -1,4 +1,4 @@
-//! `saturnctl query`: PromQL at one time and over a range.
+//! `saturnctl query`: runs instant and range queries in PromQL.
 
 mod explain;
 mod running;
@@ -124,7 +124,7 @@ async fn range(api: &Api, args: &RangeQuery, output: Output) -> anyhow::Result<E
     show(&answer, &args.tenant, output, describe)
 }
 
-/// A graph of the series; native histograms have no line, so they are listed.
+/// Draws a graph of the series. Native histograms cannot be drawn, so they are listed instead.
 fn graph(data: &Value) -> String {
     let line = |one: &Value| {
         let number = |text: &Value| text.as_str().and_then(|text| text.parse().ok()).unwrap_or(f64::NAN);
@@ -136,7 +136,7 @@ fn graph(data: &Value) -> String {
     plot::draw(&lines).unwrap_or_else(|| describe(data))
 }
 
-/// Prints the answer of a query, and on standard error what the node remarks about it.
+/// Prints the result of a query, and its warnings, infos and trace on standard error.
 pub(crate) fn show(
     answer: &Envelope,
     tenant: &Tenant,
@@ -158,7 +158,7 @@ pub(crate) fn show(
     Ok(if answer.is_incomplete { Exit::Incomplete } else { Exit::Success })
 }
 
-/// One line per span of a trace, after the one that it is a part of.
+/// Formats a trace with one line per span, each below its parent.
 fn spans(trace: &Value, depth: usize) -> String {
     let Some(text) = trace["message"].as_str() else { return String::new() };
     let ms = trace["duration_msec"].as_f64().unwrap_or_default();
@@ -183,7 +183,7 @@ fn describe(data: &Value) -> String {
     }
 }
 
-/// The samples of a series, one a line: floats, then native histograms.
+/// The samples of a series, one per line: floats, then native histograms.
 fn points(series: &Value) -> String {
     let listed = ["values", "histograms"].iter().filter_map(|key| series[key].as_array()).flatten();
     let single = ["value", "histogram"].iter().filter_map(|key| series.get(key));
@@ -205,7 +205,7 @@ fn histogram(histogram: &Value) -> String {
     let mut parts =
         vec![format!("count:{}", text(&histogram["count"])), format!("sum:{}", text(&histogram["sum"]))];
     for bucket in histogram["buckets"].as_array().into_iter().flatten() {
-        // Which of its bounds belong to the bucket.
+        // The boundary rule says which bounds are inclusive.
         let (open, close) = match bucket[0].as_u64() {
             Some(0) => ('(', ']'),
             Some(1) => ('[', ')'),
@@ -218,7 +218,7 @@ fn histogram(histogram: &Value) -> String {
     format!("{{{}}}", parts.join(", "))
 }
 
-/// A series as a selector that finds it.
+/// Formats a series as a selector that matches it.
 pub(crate) fn series(metric: &Value) -> String {
     let name = metric["__name__"].as_str().unwrap_or_default();
     let (before, quoted) =

@@ -1,4 +1,4 @@
-//! `saturnctl tenant`: the settings of tenants, what they use, and which shards their series go to.
+//! `saturnctl tenant`: manages tenant settings, and shows the usage and shards of tenants.
 
 mod life;
 pub(crate) mod metrics;
@@ -165,7 +165,7 @@ pub(crate) async fn run(api: &Api, command: &TenantCommand, output: Output) -> a
     Ok(Exit::Success)
 }
 
-/// The settings of a tenant, or those for all.
+/// The settings of a tenant, or the defaults for all tenants.
 async fn settings_of(api: &Api, tenant: Option<&str>) -> anyhow::Result<TenantReport> {
     if let Some(name) = tenant {
         return api.report_to_operator(&path_of(name)?, &[]).await;
@@ -176,7 +176,8 @@ async fn settings_of(api: &Api, tenant: Option<&str>) -> anyhow::Result<TenantRe
         .context("the node did not send the settings for all tenants")
 }
 
-/// Asks if a change deletes samples.
+/// Asks for confirmation if a change would shorten a retention and so delete samples. Returns whether to
+/// proceed.
 async fn may_shorten(api: &Api, whose: &Whose, form: &[(&str, String)]) -> anyhow::Result<bool> {
     let now = settings_of(api, whose.tenant.as_deref()).await?;
     let then = change(api, whose, &[form, &[("dry_run", "true".to_owned())]].concat()).await?;
@@ -196,7 +197,7 @@ fn shortened(now: &TenantReport, then: &TenantReport) -> String {
     then.settings.iter().filter(|setting| setting.name.starts_with(RETENTION)).filter_map(line).collect()
 }
 
-/// The ingest settings of a tenant or of all, after `new` ones have replaced them.
+/// Returns the ingest settings of a tenant or of all tenants, after replacing them with `new` if given.
 async fn ingest(api: &Api, tenant: Option<&str>, new: Option<String>) -> anyhow::Result<String> {
     let path = match tenant {
         Some(name) => format!("{INGEST}/{}", TenantId::new(name)?),

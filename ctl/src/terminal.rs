@@ -1,4 +1,4 @@
-//! What `saturnctl` prints and how it ends, the same for all commands.
+//! Output formats and exit codes, which are the same for all commands of `saturnctl`.
 
 pub(crate) mod exit;
 pub(crate) mod output;

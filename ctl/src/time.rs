@@ -1,4 +1,5 @@
-//! Times, ranges and steps as operators type them: `-1h`, `now-5m`, Unix seconds, RFC 3339; `--last 1h`.
+//! Parses times, ranges and steps as operators type them: `-1h`, `now-5m`, Unix seconds, RFC 3339,
+//! `--last 1h`.
 
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,19 +9,19 @@ use saturn_promql::parse_duration;
 
 use crate::terminal::exit::WrongUsage;
 
-/// The last second of the year 9999: what is later was meant as milliseconds.
+/// The last second of the year 9999. A larger number was probably meant as milliseconds.
 const UNIX_SECONDS_MAX: f64 = 253_402_300_799.0;
-/// Steps that read well, in seconds.
+/// Round step sizes, in seconds.
 const STEPS_SECONDS: [i64; 16] =
     [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21_600, 43_200];
 const DAY_SECONDS: i64 = 86_400;
-/// Most points of a series in the answer to a range query for which no step is given.
+/// Maximum number of points per series in the result of a range query without an explicit step.
 const POINTS_MAX: i64 = 250;
 
 /// A point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Time {
-    /// So many milliseconds after now; before it if negative.
+    /// An offset from now in milliseconds; negative for the past.
     FromNow(i64),
     /// Milliseconds since the Unix epoch.
     At(i64),
@@ -62,13 +63,13 @@ impl FromStr for Time {
     }
 }
 
-/// A duration above zero, such as `1h30m`.
+/// Parses a duration above zero, such as `1h30m`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let ms = parse_duration(text).ok().and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms > 0);
     ms.map(Duration::from_millis).ok_or_else(|| "expected a duration such as 30s, 5m, 1h30m or 7d".to_owned())
 }
 
-/// A duration, or seconds as in Prometheus's API.
+/// Parses a duration, or a number of seconds as in Prometheus's API.
 pub(crate) fn step(text: &str) -> Result<Duration, String> {
     let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     match seconds.filter(|step| step.as_millis() > 0) {
@@ -91,10 +92,10 @@ pub(crate) struct Range {
     end: Option<Time>,
 }
 
-/// The range of a command for which no times are given.
+/// The time range of a command for which no times are given.
 pub(crate) struct DefaultRange {
     pub(crate) length: Duration,
-    /// How long ago it ends.
+    /// How long ago the range ends.
     pub(crate) age: Duration,
 }
 
@@ -103,12 +104,12 @@ impl DefaultRange {
 }
 
 impl Range {
-    /// Whether the user has named neither end.
+    /// Whether the user has given neither a start nor an end.
     pub(crate) fn is_relative(&self) -> bool {
         self.start.is_none() && self.end.is_none()
     }
 
-    /// First and last moment in Unix milliseconds.
+    /// The start and end of the range in Unix milliseconds.
     pub(crate) fn bounds_ms(&self, default: &DefaultRange) -> Result<(i64, i64), WrongUsage> {
         let now = now_ms();
         let end = self.end.map_or(now - millis(default.age), |end| end.unix_ms(now));
@@ -122,7 +123,7 @@ impl Range {
     }
 }
 
-/// The shortest step that reads well and leaves a range at most [`POINTS_MAX`] points.
+/// The shortest round step that gives a range at most [`POINTS_MAX`] points.
 pub(crate) fn fitting_step((start_ms, end_ms): (i64, i64)) -> Duration {
     let least = (end_ms - start_ms + 1000 * POINTS_MAX - 1) / (1000 * POINTS_MAX);
     let step = STEPS_SECONDS.into_iter().find(|step| *step >= least);
@@ -138,12 +139,12 @@ pub(crate) fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Unix seconds, as Prometheus's API takes them.
+/// Formats a timestamp as Unix seconds, for Prometheus's API.
 pub(crate) fn unix_seconds(ms: i64) -> String {
     format!("{}.{:03}", ms.div_euclid(1000), ms.rem_euclid(1000))
 }
 
-/// A time for people.
+/// Formats a timestamp as RFC 3339.
 pub(crate) fn rfc3339(ms: i64) -> String {
     jiff::Timestamp::from_millisecond(ms).map_or_else(|_| format!("{ms} ms"), |time| time.to_string())
 }
@@ -163,7 +164,8 @@ mod tests {
         assert_eq!(parsed("now+5m"), Ok(Time::FromNow(300_000)));
         assert_eq!(parsed("1435781451.781"), Ok(Time::At(1_435_781_451_781)));
         assert_eq!(parsed("2015-07-01T20:10:51.781Z"), Ok(Time::At(1_435_781_451_781)));
-        // A number without a unit may mean seconds ago or before 1970; milliseconds are no seconds.
+        // A negative number without a unit is ambiguous (seconds ago, or before 1970), and milliseconds are
+        // rejected.
         for wrong in ["", "1h", "-300", "now-300", "yesterday", "--end", "NaN", "1435781451781"] {
             assert_eq!(parsed(wrong), Err(()), "{wrong}");
         }

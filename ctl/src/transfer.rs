@@ -1,7 +1,7 @@
-//! `saturnctl export` and `saturnctl import`: history to and from files and other systems.
+//! `saturnctl export` and `saturnctl import`: copy historical samples to and from files and other systems.
 //!
-//! Samples are read in pieces of time, each about as large as a node likes to send, and written in their order. Writing the same
-//! samples twice changes nothing, so an import that broke off is simply repeated.
+//! Samples are read in time slices, each of a size that suits a node's response, and written in order.
+//! Writing the same samples twice changes nothing, so an interrupted import can simply be repeated.
 
 mod blocks;
 mod openmetrics;
@@ -163,7 +163,7 @@ impl What {
         self.range.bounds_ms(&MONTH)
     }
 
-    /// Each list stands for itself.
+    /// The matchers of each selector. A series must match any one of the lists.
     fn matchers(&self) -> anyhow::Result<Vec<Vec<Matcher>>> {
         let all = [r#"{__name__!=""}"#.to_owned()];
         let selectors = if self.selectors.is_empty() { &all[..] } else { &self.selectors };
@@ -174,7 +174,7 @@ impl What {
     }
 }
 
-/// Several selectors may match the same series.
+/// Removes duplicate series, because several selectors may match the same one.
 fn same_once(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
     fn key(series: &TimeSeries) -> Vec<(&str, &str)> {
         series.labels.iter().map(|label| (label.name.as_str(), label.value.as_str())).collect()
@@ -184,7 +184,7 @@ fn same_once(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
     series
 }
 
-/// A range of time in pieces that have neither too few samples nor too many.
+/// Splits a time range into slices, and adapts their length to the number of samples.
 struct Pieces {
     from: i64,
     to: i64,
@@ -201,12 +201,12 @@ impl Pieces {
         Self { from, to, length: 3_600_000, start: from }
     }
 
-    /// The first and the last millisecond of the next piece.
+    /// The first and the last millisecond of the next slice.
     fn next(&self) -> Option<(i64, i64)> {
         (self.from <= self.to).then(|| (self.from, self.to.min(self.from + self.length - 1)))
     }
 
-    /// The piece was read, and had so many samples.
+    /// Advances past the current slice, which had `samples` samples.
     fn done(&mut self, samples: usize) {
         self.from += self.length;
         if samples < Self::SAMPLES / 4 {
@@ -216,7 +216,7 @@ impl Pieces {
         }
     }
 
-    /// The next piece is to be shorter. Whether that is possible.
+    /// Halves the length of the next slice. Returns `false` if it is already the shortest.
     fn shorten(&mut self) -> bool {
         let can = self.length > Self::SHORTEST;
         self.length = (self.length / 2).max(Self::SHORTEST);
@@ -255,10 +255,11 @@ pub(crate) async fn import(api: &Api, command: &ImportCommand, output: Output) -
     writer.finish(output).await
 }
 
-/// From when on a tenant keeps samples. Older ones are refused: a day that retention takes while it is imported would lack the rest.
+/// The start of a tenant's retention. Older samples are rejected, because a day that expires during the
+/// import would be left incomplete.
 #[derive(Default)]
 struct Kept {
-    /// `None`: all are taken.
+    /// The earliest accepted timestamp; `None` accepts all samples.
     from_ms: Option<i64>,
     advice: String,
 }
@@ -285,7 +286,8 @@ impl Kept {
         });
         let Some(kept) = kept.filter(|kept| kept.value != "forever") else { return Ok(Self::default()) };
         let kept_ms = parse_duration(&kept.value).map_err(|error| anyhow::anyhow!("{error}"))?;
-        // A retention of its own would also cut the half-hours and quarter-days that the tenant has from the values for all.
+        // Restore the setting to its origin: a tenant-level retention would also shorten the downsampling
+        // tiers that the tenant inherits from the defaults.
         let back = match kept.origin.as_str() {
             "tenant" => format!("set --tenant {name} retention={}", kept.value),
             _ => format!("unset --tenant {name} retention"),
@@ -295,7 +297,7 @@ impl Kept {
              and `saturnctl tenant {back}` after it, or lose what is older with --force",
             kept.value
         );
-        // Whole days go.
+        // Retention drops whole days.
         Ok(Self { from_ms: Some((now_ms() - kept_ms).div_euclid(DAY_MS) * DAY_MS), advice })
     }
 

@@ -1,4 +1,4 @@
-//! `saturnctl audit verify DIR`: whether somebody has tampered with the audit log of a node.
+//! `saturnctl audit verify DIR`: checks a node's audit log for tampering.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,16 +27,17 @@ Exit codes: 0 the log is as the node wrote it, 3 it is not, 1 the log could not 
     },
 }
 
-/// What the check found.
+/// The result of an audit log check.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Verdict {
     lines: u64,
     first: Option<String>,
     last: Option<String>,
-    /// Whoever keeps it elsewhere can see later that the log still contains it.
+    /// The hash of the last line. An operator who stores it elsewhere can check later that the log still
+    /// contains it.
     last_hash: Option<String>,
-    /// Lines that are not as the node wrote them.
+    /// Lines that differ from what the node wrote.
     broken: Vec<String>,
 }
 
@@ -54,10 +55,10 @@ fn verify(dir: &Path, mut expected: Option<&str>) -> anyhow::Result<Verdict> {
     let files: std::io::Result<Vec<PathBuf>> = entries.map(|entry| Ok(entry?.path())).collect();
     let mut files = files?;
     files.retain(|file| file.extension().is_some_and(|end| end == "jsonl"));
-    // Their names are months.
+    // The files are named by month, so this sorts them by time.
     files.sort();
     ensure!(!files.is_empty(), "{} has no audit log: expected files such as 2026-12.jsonl", folder.display());
-    // Until the node deletes old files, its first line follows none.
+    // Until the node deletes old files, the first line must have no predecessor.
     let last = (files.len() < FILES_MAX).then(String::new);
     let (mut chain, mut verdict) = (AuditChain { last }, Verdict::default());
     for file in files {

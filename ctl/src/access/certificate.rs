@@ -1,4 +1,5 @@
-//! `saturnctl certificate create DIR`: the certificate of a cluster's nodes, from an authority of its own.
+//! `saturnctl certificate create DIR`: creates a certificate for a cluster's nodes, signed by the cluster's
+//! own CA.
 
 use std::fs;
 use std::io::Write as _;
@@ -19,7 +20,7 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, tell};
 use crate::time::duration;
 
-/// How long the authority is valid. A cluster that outlives it needs a new one.
+/// How long the CA is valid. A cluster that outlives it needs a new one.
 const AUTHORITY_YEARS: i32 = 20;
 
 #[derive(Subcommand)]
@@ -43,12 +44,12 @@ Example:
     },
 }
 
-/// What was created.
+/// Description of the created certificate.
 #[derive(Serialize)]
 struct Created {
     names: Vec<String>,
     expires: String,
-    /// Whether the authority is new, too.
+    /// Whether the CA was created too.
     new_authority: bool,
 }
 
@@ -79,7 +80,7 @@ fn create(dir: &Path, hosts: &[String], expires: Duration) -> anyhow::Result<Cre
         let (month, day) = (time.month().unsigned_abs(), time.day().unsigned_abs());
         rcgen::date_time_ymd(time.year().into(), month, day)
     };
-    // Clocks differ.
+    // Start the validity a day early, to tolerate clock skew.
     let yesterday = today.yesterday()?;
     let until = today.checked_add(expires).context("--expires is too long")?;
     let [ca_file, ca_key_file] = ["ca.crt", "ca.key"].map(|name| dir.join(name));
@@ -120,7 +121,7 @@ fn create(dir: &Path, hosts: &[String], expires: Duration) -> anyhow::Result<Cre
     Ok(Created { names, expires: until.date().to_string(), new_authority })
 }
 
-/// A file that others never see with more rights than it has at the end.
+/// Writes a file atomically. It never has wider permissions than `mode`, not even temporarily.
 fn write(file: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     let failed = || format!("cannot write {}", file.display());
     let new = file.with_extension("new");

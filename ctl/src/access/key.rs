@@ -1,4 +1,4 @@
-//! `saturnctl key`: API keys of programs.
+//! `saturnctl key`: manages API keys.
 
 use std::collections::BTreeMap;
 
@@ -129,7 +129,7 @@ async fn change(
     Ok(Exit::Success)
 }
 
-/// The key alone goes to standard output, so that it can go into a file.
+/// Prints a new key. Only the key goes to standard output, so that it can be redirected to a file.
 fn show_new(new: &NewKeyReport, output: Output) -> anyhow::Result<Exit> {
     output.print(new, |new| format!("{}\n", new.key))?;
     tell(&format!("This is key {}. Keep it now: nobody can see it again.\n", new.id));
@@ -138,7 +138,7 @@ fn show_new(new: &NewKeyReport, output: Output) -> anyhow::Result<Exit> {
 
 async fn list(api: &Api, output: Output) -> anyhow::Result<Exit> {
     let mut keys: Vec<KeyReport> = api.report_to_operator(KEYS, &[]).await?;
-    // Each node knows what it has seen itself.
+    // Each node only knows the uses that it has seen itself, so ask all of them.
     let ring: RingReport = api.report(ring::STATUS).await?;
     let seen = ring.members.iter().map(|member| uses(api, member));
     let mut exit = Exit::Success;
@@ -146,7 +146,7 @@ async fn list(api: &Api, output: Output) -> anyhow::Result<Exit> {
         match seen {
             Ok(seen) => {
                 for key in &mut keys {
-                    // The texts sort as the times do.
+                    // The timestamp strings sort chronologically.
                     key.last_used = key.last_used.take().max(seen.get(&key.id).cloned().flatten());
                 }
             }
@@ -160,7 +160,7 @@ async fn list(api: &Api, output: Output) -> anyhow::Result<Exit> {
     Ok(exit)
 }
 
-/// When a member saw each key last.
+/// The time at which a member last saw each key.
 async fn uses(api: &Api, member: &MemberReport) -> anyhow::Result<BTreeMap<String, Option<String>>> {
     let address = member.http_address.as_ref().ok_or_else(|| anyhow::anyhow!("its address is not known"))?;
     let keys: Vec<KeyReport> = api.at(address).report_to_operator(KEYS, &[]).await?;

@@ -1,5 +1,5 @@
-//! `saturnctl alerts`: what an Alertmanager configuration does, before it is in force, which needs no server. `live.rs` is
-//! about the alerts of a running cluster.
+//! `saturnctl alerts`: checks an Alertmanager configuration and shows its routing, without a server.
+//! `live.rs` has the commands for the alerts of a running cluster.
 
 mod files;
 pub(crate) mod live;
@@ -53,14 +53,14 @@ pub(crate) struct Route {
     labels: Vec<(String, String)>,
 }
 
-/// What there is to say about a configuration.
+/// The errors and warnings of a configuration check.
 #[derive(Serialize)]
 struct Checked {
     errors: Vec<String>,
     warnings: Vec<String>,
 }
 
-/// Where an alert goes.
+/// The receivers of an alert, and the timeline of its notifications.
 #[derive(Serialize)]
 struct Routed {
     receivers: Vec<String>,

@@ -1,7 +1,8 @@
-//! `saturnctl rules`: checks rule files, runs rule tests in promtool's format, and finds rules that hardly do what their
-//! author wants. None of that needs a server. `live.rs` is about the rules of a running cluster.
+//! `saturnctl rules`: checks rule files, runs rule tests in promtool's format, and lints rules for likely
+//! errors. None of that needs a server. `live.rs` has the commands for the rules of a running cluster.
 //!
-//! Exit codes are those of promtool, so that it can be replaced in CI: 1 for mistakes and failed tests, 3 for warnings.
+//! The exit codes are those of promtool, so that this can replace it in CI: 1 for errors and failed tests, 3
+//! for warnings.
 
 pub(crate) mod live;
 mod test;
@@ -51,18 +52,18 @@ pub(crate) struct Lint {
     interval: Duration,
 }
 
-/// What is in a rule file.
+/// The content and errors of a loaded rule file.
 #[derive(Debug, Serialize)]
 struct Checked {
     file: String,
-    /// What the file says, or else its name.
+    /// The namespace that the file declares, or else the file's name.
     #[serde(skip)]
     namespace: String,
     #[serde(skip)]
     groups: Vec<Group>,
     rules: usize,
     mistakes: Vec<Mistake>,
-    /// The line of a second document, which nobody reads.
+    /// The line at which a second YAML document begins. That document is ignored.
     ignored_from_line: Option<usize>,
 }
 
@@ -99,7 +100,7 @@ fn check(args: &Files, output: Output) -> anyhow::Result<Exit> {
     Ok(complain_of(&files))
 }
 
-/// Says on standard error that files have mistakes, if they do.
+/// Reports on standard error whether files have errors, and returns the exit code.
 fn complain_of(files: &[Checked]) -> Exit {
     let mistakes: usize = files.iter().map(|file| file.mistakes.len()).sum();
     if mistakes == 0 {
@@ -110,7 +111,7 @@ fn complain_of(files: &[Checked]) -> Exit {
     Exit::Failure
 }
 
-/// Mistakes as `FILE:LINE:COLUMN: text`, which editors and CI understand.
+/// Formats errors as `FILE:LINE:COLUMN: text`, which editors and CI understand.
 fn describe(checked: &Checked) -> String {
     let Checked { file, groups, rules, mistakes, ignored_from_line, .. } = checked;
     if !mistakes.is_empty() {
@@ -156,7 +157,7 @@ fn lint(args: &Lint, output: Output) -> anyhow::Result<Exit> {
     Ok(if is_clean { Exit::Success } else { Exit::Problem })
 }
 
-/// The warnings about a file.
+/// The lint warnings of one file.
 #[derive(Debug, Serialize)]
 struct Linted<'a> {
     file: &'a str,

@@ -1,4 +1,4 @@
-//! `saturnctl archive`: what the archive has, whether that is intact, and the way back from it.
+//! `saturnctl archive`: shows the archive's status, uploads to it, verifies it, and restores from it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::terminal::table::{counted, layout};
 use crate::time::{Time, duration, now_ms, rfc3339};
 
 pub(super) const STATUS: &str = "/api/v1/status/archive";
-/// Time between two looks at a restore.
+/// Interval between status polls.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 const DAY_MS: i64 = 86_400_000;
 const HOUR_MS: i64 = 3_600_000;
@@ -185,7 +185,7 @@ fn size(bytes: u64) -> String {
 async fn save(api: &Api, accept_loss: bool, output: Output) -> anyhow::Result<Exit> {
     let before: ArchiveReport =
         api.operate("/api/v1/admin/archive/save", &[("accept_loss", accept_loss.to_string())]).await?;
-    // A round that has begun already may lack something.
+    // A round that has already begun may miss recent data, so wait for a later one.
     let is_done = |node: &ArchiveNodeReport| {
         let before = before.nodes.iter().find(|before| before.node == node.node);
         before.is_some_and(|before| node.round_done > before.round)
@@ -250,7 +250,7 @@ async fn restore(api: &Api, samples: Duration, args: &Back, output: Output) -> a
     }
 }
 
-/// What a check has found.
+/// The result of verifying an archive.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Verified {
@@ -314,7 +314,7 @@ async fn verify(api: &Api, args: &Verify, output: Output) -> anyhow::Result<Exit
     Ok(if verified.damage.is_empty() { Exit::Success } else { Exit::Problem })
 }
 
-/// When the samples of an object begin. `None`: it has none.
+/// The start time of the object with this index key. Returns `None` for objects without samples.
 fn start_of(key: &str) -> Option<TimestampMs> {
     let (kind, time) = key.split_once('/')?;
     let (day, hour) = time.split_once('T').unwrap_or((time, "0"));

@@ -1,4 +1,4 @@
-//! `saturnctl clock confirm`: tells every member that its clock is right.
+//! `saturnctl clock confirm`: tells every member that its clock is correct.
 
 use clap::Subcommand;
 use saturn_proto::report::{MemberReport, RingReport};
@@ -14,7 +14,7 @@ pub(crate) enum ClockCommand {
     Confirm,
 }
 
-/// A member that took note, and the time on its clock.
+/// A member that accepted the confirmation, and the time on its clock.
 #[derive(serde::Serialize)]
 struct Confirmed {
     node: String,

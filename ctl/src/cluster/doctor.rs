@@ -1,6 +1,8 @@
-//! `saturnctl doctor`: is every member reachable and ready, for this host and for the other members; do the clocks agree;
-//! does every storage accept writes and hold what the other replicas hold; how long does a durable write take; does every
-//! shard have all of its replicas?
+//! `saturnctl doctor`: checks the health of a cluster.
+//!
+//! It checks that every member is ready and reachable from this host and from the other members, that the
+//! clocks agree, that every node's storage accepts writes and is up to date, how long a durable write takes,
+//! and that every shard has all of its replicas.
 
 use std::time::{Duration, Instant};
 
@@ -14,16 +16,16 @@ use crate::terminal::output::Output;
 use crate::terminal::table::layout;
 use crate::time::now_ms;
 
-/// A clock further off than this is a warning; the front door refuses samples from too far in the future.
+/// A larger clock offset is a warning, because the write path rejects samples from too far in the future.
 const CLOCK_OFFSET_MS_MAX: i64 = 1000;
 /// A disk slower than this delays every acknowledgement visibly.
 const FSYNC_MS_MAX: f64 = 100.0;
-/// A certificate that ends sooner is a warning.
+/// A certificate that expires sooner than this is a warning.
 const CERTIFICATE_SECONDS_MIN: i64 = 14 * 86_400;
-/// How long a member may take to answer.
+/// Timeout for a member's response.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Verdict {
@@ -32,7 +34,7 @@ enum Verdict {
     Fail,
 }
 
-/// One thing that was checked.
+/// The result of one check.
 #[derive(Debug, Serialize)]
 struct Finding {
     verdict: Verdict,
@@ -52,7 +54,7 @@ pub(crate) async fn run(api: &Api, output: Output) -> anyhow::Result<Exit> {
         findings.extend(examine(api, member, &report.members).await);
     }
     findings.push(replication(&report));
-    // A cluster without an archive answers with an error.
+    // A cluster without an archive responds with an error.
     if let Ok(archive) = api.report::<ArchiveReport>(archive::STATUS).await {
         findings.extend(archive.nodes.iter().flat_map(archive_findings));
     }
@@ -104,12 +106,13 @@ async fn examine(api: &Api, member: &MemberReport, members: &[MemberReport]) -> 
         }
     };
     let round_trip_ms = i64::try_from(asked.elapsed().as_millis()).unwrap_or(i64::MAX);
-    // It may not have heard yet that the cluster has forgotten somebody.
+    // The member may not know yet that another member was removed.
     report.unreachable.retain(|silent, _| members.iter().any(|member| member.id == *silent));
     judge(&member.id, address, &report, asked_unix_ms, round_trip_ms)
 }
 
-/// What a member's report says about it. Its clock was read somewhere between question and answer.
+/// Derives findings from a member's report. Its clock was read at some point between the request and the
+/// response.
 fn judge(
     id: &str,
     address: &str,

@@ -18,7 +18,7 @@ pub(crate) struct Maintenance {
     timeout: Duration,
 }
 
-/// `operation` is the last part of the endpoint's path.
+/// Runs a maintenance operation. `operation` is the last part of the endpoint's path.
 pub(crate) async fn run(
     api: &Api,
     operation: &str,

@@ -1,4 +1,4 @@
-//! `saturnctl ring`: the members of the cluster, and which shards they hold.
+//! `saturnctl ring`: shows and changes the members of the cluster and the shards that they hold.
 
 mod changes;
 mod recover;
@@ -15,7 +15,7 @@ use crate::terminal::table::layout;
 use changes::{Change, How};
 use waiting::Waiting;
 
-/// What the commands below read the state of the ring from.
+/// The API path of the ring's status.
 pub(crate) const STATUS: &str = "/api/v1/status/ring";
 
 #[derive(Subcommand)]
@@ -213,7 +213,7 @@ async fn history(api: &Api, output: Output) -> anyhow::Result<Exit> {
     Ok(Exit::Success)
 }
 
-/// `version`: what the number of an entry counts.
+/// Formats history entries as a table. `version` is the header of the column with the entry's number.
 pub(crate) fn describe_history(entries: &[HistoryEntry], version: &str) -> String {
     let row = |entry: &HistoryEntry| vec![entry.at.clone(), entry.version.to_string(), entry.what.clone()];
     layout(&["TIME", version, "CHANGE"], &entries.iter().map(row).collect::<Vec<_>>())

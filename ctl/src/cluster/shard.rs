@@ -1,4 +1,4 @@
-//! `saturnctl shard` and `saturnctl repair`: the parts that the data is divided into.
+//! `saturnctl shard` and `saturnctl repair`: list shards, and repair their replicas.
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
@@ -92,7 +92,7 @@ fn table(reports: &[ShardReport]) -> String {
     layout(&header, &rows)
 }
 
-/// `n1 to n4: copying, 3 of 9 windows, 12 MiB`.
+/// Formats a move, such as `n1 to n4: copying, 3 of 9 windows, 12 MiB`.
 fn describe_move(report: &ShardReport, moving: &SlotMoveReport) -> String {
     let from = report.slots.get(usize::from(moving.slot)).map_or("?", String::as_str);
     let step = match moving.step.as_str() {
@@ -107,7 +107,7 @@ fn describe_move(report: &ShardReport, moving: &SlotMoveReport) -> String {
     format!("{from} to {}: {step}{}", moving.to, progress.unwrap_or_default())
 }
 
-/// Shard after shard, as each may take long.
+/// Repairs shards with one request each, because each may take long.
 pub(crate) async fn repair(api: &Api, args: &Repair, output: Output) -> anyhow::Result<Exit> {
     let shards: Vec<u16> = match args.shard {
         Some(shard) => vec![shard],

@@ -1,4 +1,5 @@
-//! `saturnctl storage inspect|verify|stats DIR`: the data directory of a stopped node. Nothing in it is changed.
+//! `saturnctl storage inspect|verify|stats DIR`: reads the data directory of a stopped node without changing
+//! it.
 
 use std::path::PathBuf;
 
@@ -83,7 +84,8 @@ fn inspect(args: &Inspect, output: Output) -> anyhow::Result<Exit> {
     Ok(Exit::Success)
 }
 
-/// The storage's own types know no JSON.
+/// Prints a result as JSON or as a table. The storage crate's types are not serializable, so the caller
+/// builds both.
 fn print(output: Output, json: impl FnOnce() -> Value, table: impl FnOnce() -> String) -> anyhow::Result<()> {
     match output {
         Output::Json => output.print(&json(), Value::to_string),
@@ -233,7 +235,7 @@ fn stats(args: &Dir, output: Output) -> anyhow::Result<Exit> {
     Ok(Exit::Success)
 }
 
-/// Kinds of files with their bytes.
+/// The size in bytes of each kind of file.
 fn kinds(stats: &OfflineStats) -> [(&'static str, u64); 7] {
     let kept = stats.five_minutes_bytes + stats.half_hours_bytes + stats.quarter_days_bytes;
     [

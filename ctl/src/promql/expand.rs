@@ -1,4 +1,4 @@
-//! `saturnctl promql expand`: the plain PromQL that a query with macros such as `anomaly_score` stands for.
+//! `saturnctl promql expand`: expands macros such as `anomaly_score` into plain PromQL.
 
 use clap::Args;
 

@@ -1,4 +1,4 @@
-//! `saturnctl promql test`: scripts in the language of Prometheus's promqltest, run by Saturn's own engine.
+//! `saturnctl promql test`: runs scripts in the language of Prometheus's promqltest on Saturn's own engine.
 //!
 //! Each file begins with empty storage. Every evaluation counts once; it passes when all its forms do: as
 //! written, pinned with `@`, and as a range query.

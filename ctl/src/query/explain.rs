@@ -1,4 +1,4 @@
-//! `saturnctl query explain`: what a query is going to cost.
+//! `saturnctl query explain`: estimates the cost of a query without running it.
 
 use clap::Args;
 use saturn_proto::report::{QueryPlanReport, ReadReport};

@@ -1,4 +1,4 @@
-//! `saturnctl query running`, `log` and `kill`: which queries load the cluster.
+//! `saturnctl query running`, `log` and `kill`: list and cancel the queries of a cluster.
 
 use clap::{Args, ValueEnum};
 use saturn_proto::report::{QueryReport, RingReport};
@@ -9,7 +9,7 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, complain, tell};
 use crate::terminal::table::layout;
 
-/// Characters of a query that a table shows.
+/// Maximum number of characters of a query that a table shows.
 const QUERY_CHARS_MAX: usize = 80;
 
 #[derive(Args)]
@@ -35,7 +35,7 @@ enum Order {
     Samples,
 }
 
-/// The queries of all nodes, and whether all have answered.
+/// Fetches the queries of all nodes. The exit code says whether all nodes responded.
 async fn all(api: &Api) -> anyhow::Result<(Vec<QueryReport>, Exit)> {
     let ring: RingReport = api.report(ring::STATUS).await?;
     let (mut queries, mut exit) = (Vec::new(), Exit::Success);
@@ -67,7 +67,7 @@ pub(super) async fn log(api: &Api, args: &Log, output: Output) -> anyhow::Result
     let (mut queries, exit) = all(api).await?;
     queries.retain(|query| args.tenant.as_ref().is_none_or(|tenant| query.tenants.contains(tenant)));
     match args.sort {
-        // The texts sort as the times do.
+        // The timestamp strings sort chronologically.
         Order::Time => queries.sort_by(|a, b| b.began.cmp(&a.began)),
         Order::Duration => queries.sort_by(|a, b| b.seconds.total_cmp(&a.seconds)),
         Order::Samples => queries.sort_by_key(|query| std::cmp::Reverse(query.samples)),

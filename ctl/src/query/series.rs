@@ -1,4 +1,4 @@
-//! `saturnctl series` and `saturnctl labels`: what there is to query.
+//! `saturnctl series` and `saturnctl labels`: list series, label names and label values.
 
 use clap::Args;
 use reqwest::{Method, Url};
@@ -75,7 +75,7 @@ pub(crate) async fn labels(api: &Api, args: &Labels, output: Output) -> anyhow::
     })
 }
 
-/// Lines of results, and one that says how the search went.
+/// Searches label names or values. The response has lines of results, and a final line with the status.
 async fn search(
     api: &Api,
     (text, label): (&str, Option<&str>),

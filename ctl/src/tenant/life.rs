@@ -1,4 +1,4 @@
-//! Tenants come, rest and go: `saturnctl tenant create`, `suspend`, `resume`, `delete`.
+//! The tenant lifecycle commands: `saturnctl tenant create`, `suspend`, `resume` and `delete`.
 
 use std::collections::BTreeSet;
 
@@ -40,14 +40,14 @@ pub(crate) struct Delete {
     dry_run: bool,
 }
 
-/// Makes a tenant and a key for it, and says how to use them.
+/// Creates a tenant and an API key for it, and prints how to use them.
 pub(super) async fn create(api: &Api, args: &Create, output: Output) -> anyhow::Result<Exit> {
     let name = &args.name;
     let path = path_of(name)?;
     let known: Vec<TenantReport> = api.report_to_operator(TENANTS, &[]).await?;
     let is_known = known.iter().any(|known| known.tenant.as_ref() == Some(name));
     ensure!(!is_known, "tenant {name} is there already: saturnctl tenant show {name}");
-    // A value of its own makes the tenant appear in lists.
+    // A tenant only appears in lists if it has a setting of its own.
     let mut form = vec![("set", "suspended=no".to_owned())];
     form.extend(args.settings.iter().map(|setting| ("set", setting.clone())));
     let _: TenantReport = api.operate(&path, &form).await?;
@@ -69,7 +69,7 @@ pub(super) async fn create(api: &Api, args: &Create, output: Output) -> anyhow::
     Ok(Exit::Success)
 }
 
-/// Turns a tenant's requests away, or takes them again.
+/// Suspends a tenant, so that its requests are rejected, or resumes it.
 pub(super) async fn suspend(
     api: &Api,
     name: &str,
@@ -91,12 +91,12 @@ pub(super) async fn suspend(
     Ok(Exit::Success)
 }
 
-/// What a tenant has, besides samples.
+/// The resources of a tenant that a deletion removes, besides its samples.
 struct Belongings {
     series: u64,
-    /// Of rules.
+    /// The rule namespaces.
     namespaces: BTreeSet<String>,
-    /// Keys for this tenant alone.
+    /// The API keys that are only for this tenant.
     keys: Vec<KeyReport>,
 }
 
@@ -115,7 +115,8 @@ impl Belongings {
     }
 }
 
-/// Deletes all that a tenant has. It stays suspended, so that senders that go on do not bring it back.
+/// Deletes all data of a tenant. The tenant stays suspended, so that clients that keep writing do not
+/// recreate it.
 pub(super) async fn delete(api: &Api, args: &Delete) -> anyhow::Result<Exit> {
     let (name, path, operator) = (&args.name, path_of(&args.name)?, api.as_operator());
     let Belongings { series, namespaces, keys } = Belongings::find(&operator, name).await?;
@@ -130,7 +131,7 @@ pub(super) async fn delete(api: &Api, args: &Delete) -> anyhow::Result<Exit> {
     if !args.yes && !is_confirmed("Delete all this for good?")? {
         return Ok(Exit::Refused);
     }
-    // From here on nothing new comes.
+    // Suspend the tenant first, so that no new data arrives.
     let _: TenantReport = api.operate(&path, &[("set", "suspended=yes".to_owned())]).await?;
     for namespace in &namespaces {
         let path = rules::live::path(namespace, None)?;

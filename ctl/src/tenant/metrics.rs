@@ -1,4 +1,4 @@
-//! `saturnctl metrics`: which metrics have too many series, and how to cure that.
+//! `saturnctl metrics`: finds metrics with too many series, and suggests relabel rules that reduce them.
 
 use std::time::Duration;
 
@@ -11,9 +11,10 @@ use crate::terminal::output::Output;
 use crate::terminal::table::{counted, layout};
 use crate::time::{self, unix_seconds};
 
-/// A label is the cause if it has at least this part of the series' number as values.
+/// A label is the cause of high cardinality if its number of values is at least this share of the number of
+/// series.
 const CAUSE_PART: f64 = 0.5;
-/// Metrics with fewer series need no cure.
+/// Metrics with fewer series get no suggestion.
 const WORTH_A_CURE: u64 = 1000;
 
 #[derive(Subcommand)]
@@ -111,7 +112,8 @@ pub(crate) async fn run(api: &Api, command: &MetricsCommand, output: Output) -> 
     Ok(Exit::Success)
 }
 
-/// The label that makes so many series differ. Many targets are no mistake.
+/// The label that causes the high series count, if any. `instance` is exempt, because many targets are
+/// normal.
 fn cause(labels: &[LabelReport], series: u64) -> Option<&str> {
     let first = labels.first().filter(|label| label.name != "instance")?;
     (first.count as f64 >= series as f64 * CAUSE_PART).then_some(first.name.as_str())

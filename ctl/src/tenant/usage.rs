@@ -1,4 +1,4 @@
-//! What tenants use, and what would become of that with other limits.
+//! `saturnctl tenant usage`: shows the usage of tenants, and compares it with proposed limits.
 
 use std::time::Duration;
 

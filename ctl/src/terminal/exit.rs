@@ -1,4 +1,4 @@
-//! How a command ends: the exit codes that `saturnctl --help` and `docs/saturnctl.md` promise to scripts.
+//! The exit codes that `saturnctl --help` and `docs/saturnctl.md` guarantee to scripts.
 
 use std::process::ExitCode;
 
@@ -12,15 +12,15 @@ pub(crate) enum Exit {
     Success = 0,
     /// The command failed, and says why on standard error.
     Failure = 1,
-    /// The command line is wrong. clap ends with the same code.
+    /// The command line is invalid. clap exits with the same code.
     Usage = 2,
     /// A check did its work and found a problem.
     Problem = 3,
-    /// Nothing was changed: it would do harm, or nobody confirmed it.
+    /// Nothing was changed, because it would do harm or was not confirmed.
     Refused = 4,
-    /// `--wait` gave up. What it waited for goes on.
+    /// `--wait` timed out. The operation continues in the background.
     TimedOut = 5,
-    /// The result is there, but a part of the cluster did not contribute to it.
+    /// There is a result, but a part of the cluster did not contribute to it.
     Incomplete = 6,
 }
 
@@ -35,13 +35,13 @@ Exit codes:
   5  --wait gave up; the moves go on
   6  the result is incomplete: a part of the cluster did not answer";
 
-/// Prints the warnings of an answer. With any, the result is incomplete.
+/// Prints the warnings of a response. With any warning, the result counts as incomplete.
 pub(crate) fn warned(warnings: &[String]) -> Exit {
     warnings.iter().for_each(|warning| output::complain(warning));
     if warnings.is_empty() { Exit::Success } else { Exit::Incomplete }
 }
 
-/// A mistake on the command line that clap cannot see.
+/// A command-line error that clap cannot detect.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct WrongUsage(pub(crate) String);

@@ -1,6 +1,6 @@
-//! What goes where: results to standard output, everything else to standard error.
+//! Output streams: results go to standard output, and everything else to standard error.
 //!
-//! A reader that leaves early (`| head`) is no error: the command goes on without it and ends with its own exit code.
+//! A closed pipe (`| head`) is not an error: the command continues and ends with its own exit code.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -12,13 +12,13 @@ use serde::Serialize;
 /// How results are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    // Without explanations of the values, `--help` needs one line a flag.
+    // The variants have no doc comments, so that `--help` needs only one line per flag.
     Table,
     Json,
 }
 
 impl Output {
-    /// Prints `result`, for people as `table` describes it.
+    /// Prints `result` as JSON, or as the text that `table` returns.
     pub(crate) fn print<T: Serialize + ?Sized>(
         self,
         result: &T,
@@ -42,7 +42,7 @@ pub(crate) fn print(text: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Whether nobody reads standard output any more, for commands that would go on for ever.
+/// Whether standard output has been closed by its reader, for commands that would otherwise run forever.
 pub(crate) fn is_unread() -> bool {
     let out = io::stdout();
     let mut polled = [PollFd::new(&out, PollFlags::empty())];
@@ -50,17 +50,17 @@ pub(crate) fn is_unread() -> bool {
     is_polled && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-/// Writes to standard error. There is nobody to tell if that fails.
+/// Writes to standard error. A failure is ignored, because it cannot be reported.
 pub(crate) fn tell(text: &str) {
     let _ = io::stderr().write_all(text.as_bytes());
 }
 
-/// Writes a line that explains the exit code.
+/// Writes an error line that explains the exit code.
 pub(crate) fn complain(text: &str) {
     tell(&format!("saturnctl: {text}\n"));
 }
 
-/// Asks before something is changed.
+/// Asks the user for confirmation before a change.
 pub(crate) fn is_confirmed(question: &str) -> anyhow::Result<bool> {
     if !io::stdin().is_terminal() {
         complain("nothing was changed: there is no terminal to ask for confirmation; add --yes");

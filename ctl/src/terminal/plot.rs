@@ -1,22 +1,22 @@
-//! A graph in the terminal, drawn with the dots of braille letters. A letter at the end of each line says which series it is, so that it
-//! needs no colours.
+//! Draws graphs in the terminal with braille characters. A letter at the end of each line identifies its
+//! series, so no colours are needed.
 
 use std::fmt::Write as _;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-/// Rows of letters.
+/// The height of the graph in rows.
 const HEIGHT: usize = 14;
-/// Without a terminal that knows better.
+/// The default width, if the terminal's is unknown.
 const WIDTH: usize = 100;
-/// Dots in a letter.
+/// The columns and rows of dots in one braille character.
 const DOTS: (usize, usize) = (2, 4);
-/// Room for the values beside the graph.
+/// The width of the axis labels beside the graph.
 const MARGIN: usize = 9;
-/// Series that have letters of their own.
+/// Maximum number of series that are drawn, one per letter.
 const DRAWN_MAX: usize = 26;
-/// The bits of braille letters, by column and row.
+/// The bits of braille characters, by column and row.
 const BITS: [[u32; 4]; 2] = [[0x01, 0x02, 0x04, 0x40], [0x08, 0x10, 0x20, 0x80]];
 const BLANK: u32 = 0x2800;
 
@@ -27,13 +27,13 @@ pub(crate) struct Line {
     pub(crate) points: Vec<(f64, f64)>,
 }
 
-/// How wide the terminal is.
+/// The width of the terminal in columns.
 fn terminal_width() -> usize {
     let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok();
     size.map(|size| usize::from(size.ws_col)).filter(|width| *width > 40).unwrap_or(WIDTH)
 }
 
-/// Draws lines, the names below. `None`: there is nothing to draw.
+/// Draws the lines with a legend below. Returns `None` if there is nothing to draw.
 pub(crate) fn draw(lines: &[Line]) -> Option<String> {
     draw_in(lines, terminal_width(), &TimeZone::system())
 }
@@ -105,7 +105,7 @@ fn bounds(numbers: impl Iterator<Item = f64>) -> Option<(f64, f64)> {
     })
 }
 
-/// Visits all dots between two.
+/// Calls `dot` for every dot on the straight line between two dots.
 fn join(from: (usize, usize), to: (usize, usize), mut dot: impl FnMut(usize, usize)) {
     let steps = from.0.abs_diff(to.0).max(from.1.abs_diff(to.1)).max(1);
     let between = |a: usize, b: usize, step: usize| {
@@ -119,7 +119,7 @@ fn clock(seconds: f64, zone: &TimeZone) -> String {
     time.to_zoned_datetime(zone.clone()).strftime("%m-%d %H:%M:%S").to_string()
 }
 
-/// A number in a few letters: `1.5k`.
+/// Formats a number compactly, such as `1.5k`.
 fn short(value: f64) -> String {
     let size = value.abs();
     let steps = [(1e12, "T"), (1e9, "G"), (1e6, "M"), (1e3, "k")];

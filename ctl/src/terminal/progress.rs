@@ -1,22 +1,22 @@
-//! How far something is that takes long.
+//! Progress reporting for long operations.
 //!
-//! On a terminal it is one line, drawn anew. A log gets one line when it is over, and one every few minutes before that,
-//! so that nobody takes the command for dead.
+//! On a terminal, one line is redrawn. In a log, one line is written at the end and one every few minutes
+//! before that, so that the command does not appear to hang.
 
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 use crate::terminal::output::tell;
 
-/// Pause between two lines in a log.
+/// Interval between two lines in a log.
 const LOG_EVERY: Duration = Duration::from_secs(300);
-/// Characters of the bar.
+/// The width of the bar in characters.
 const BAR_WIDTH: usize = 30;
 
 /// Draws progress on standard error.
 pub(crate) struct Progress {
     is_terminal: bool,
-    /// Whether the cursor stands behind a drawn line.
+    /// Whether the cursor is at the end of a drawn line.
     is_line_open: bool,
     logged: Instant,
 }
@@ -26,7 +26,7 @@ impl Progress {
         Self { is_terminal: io::stderr().is_terminal(), is_line_open: false, logged: Instant::now() }
     }
 
-    /// So many of all are done; `text` says of what.
+    /// Shows that `done` of `all` items are done, with a description.
     pub(crate) fn show(&mut self, done: usize, all: usize, text: &str) {
         if self.is_terminal {
             tell(&format!("\r{} {text}\x1b[K", bar(done, all)));
@@ -37,13 +37,13 @@ impl Progress {
         }
     }
 
-    /// The last word.
+    /// Replaces the progress line with a final message.
     pub(crate) fn finish(self, text: &str) {
         self.clear();
         tell(&format!("{text}\n"));
     }
 
-    /// Leaves nothing on a terminal: the result that follows says it all.
+    /// Removes the progress line from a terminal, before the result is printed.
     pub(crate) fn clear(mut self) {
         if self.is_line_open {
             tell("\r\x1b[K");
@@ -53,7 +53,7 @@ impl Progress {
 }
 
 impl Drop for Progress {
-    /// What is written next, such as an error, begins on a line of its own.
+    /// Ends the open line, so that later output, such as an error, starts on its own line.
     fn drop(&mut self) {
         if self.is_line_open {
             tell("\n");

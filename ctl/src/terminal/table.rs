@@ -1,8 +1,9 @@
-//! Texts for people: tables with columns as wide as their widest cell, two spaces apart, and counted nouns.
+//! Text formatting for the terminal: aligned tables, and counts with plural nouns.
 
 use std::fmt::Display;
 
-/// Lays out `rows` below `header`.
+/// Formats `rows` below `header`. Each column is as wide as its widest cell, and columns are two spaces
+/// apart.
 pub(crate) fn layout(header: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
@@ -20,7 +21,7 @@ pub(crate) fn layout(header: &[&str], rows: &[Vec<String>]) -> String {
     text
 }
 
-/// `1 shard`, `2 shards`.
+/// Formats a count with its noun: `1 shard`, `2 shards`.
 pub(crate) fn counted(count: impl Display, noun: &str) -> String {
     let text = count.to_string();
     let plural = if text == "1" { "" } else { "s" };

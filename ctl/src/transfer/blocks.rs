@@ -1,4 +1,4 @@
-//! A folder with blocks of Prometheus, Thanos, Mimir or Cortex. No server has to run for it.
+//! Imports a directory with TSDB blocks of Prometheus, Thanos, Mimir or Cortex. No source server has to run.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -21,7 +21,7 @@ use crate::time::rfc3339;
 
 const META: &str = "meta.json";
 
-/// What `meta.json` says.
+/// The content of a block's `meta.json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Block {
@@ -36,7 +36,7 @@ struct Block {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Thanos {
-    /// Of all series. Mimir has the tenant here, under a name that begins with `__`.
+    /// The external labels of all series. Mimir stores the tenant here, under a name that begins with `__`.
     labels: Option<BTreeMap<String, String>>,
     downsample: Downsample,
 }
@@ -75,7 +75,7 @@ pub(super) async fn import(args: &FromBlocks, kept: &Kept, writer: &mut Writer<'
     Ok(())
 }
 
-/// What is in a folder, sorted by name.
+/// The entries of a directory, sorted by name.
 fn entries(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let listed =
         std::fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
@@ -84,9 +84,9 @@ fn entries(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// The blocks in a folder, or the one that it is, the oldest first.
+/// Finds the blocks in a directory, or the block that it is itself, oldest first.
 fn find(folder: &Path) -> anyhow::Result<Vec<Block>> {
-    // Blocks that are being written or deleted have an ending, or a mark.
+    // Skip blocks that are being written or deleted; they have a file extension or a deletion mark.
     let is_live = |block: &PathBuf| block.extension().is_none() && !block.join("deletion-mark.json").exists();
     let folders = entries(folder)?.into_iter().filter(is_live).chain([folder.to_owned()]);
     let mut blocks = Vec::new();
@@ -155,7 +155,8 @@ impl Block {
         Ok(())
     }
 
-    /// Adds Thanos's external labels, as its queries do: without them, the series of several servers would be one.
+    /// Adds Thanos's external labels, as its queries do. Without them, the series of several servers would be
+    /// merged.
     fn with_own_labels(&self, mut labels: Vec<Label>) -> Vec<Label> {
         for (name, value) in self.thanos.labels.iter().flatten().filter(|(name, _)| !name.starts_with("__")) {
             let label = Label { name: name.clone(), value: value.clone() };

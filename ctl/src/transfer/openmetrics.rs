@@ -1,4 +1,5 @@
-//! OpenMetrics text, with the time of each sample. `promtool` makes blocks of it for Prometheus.
+//! Exports and imports OpenMetrics text with a timestamp on each sample. `promtool` can convert it to
+//! Prometheus blocks.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -18,12 +19,12 @@ use crate::terminal::output::{is_unread, print, tell};
 use crate::terminal::progress::Progress;
 use crate::terminal::table::counted;
 
-/// Samples that are collected by series before they are written.
+/// The number of samples that are grouped by series before they are written.
 const SAMPLES_TOGETHER: usize = 1_000_000;
 
 pub(super) async fn export(api: &Api, args: &ToFile) -> anyhow::Result<Exit> {
     let mut pieces = Pieces::new(args.what.bounds_ms()?);
-    // A wrong selector must not empty the file.
+    // Validate the selectors first, so that an invalid one does not truncate the file.
     args.what.matchers()?;
     let create = |path: &std::path::PathBuf| -> anyhow::Result<_> {
         Ok(BufWriter::new(File::create(path).with_context(|| format!("cannot write {}", path.display()))?))

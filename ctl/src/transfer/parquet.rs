@@ -1,4 +1,4 @@
-//! Samples as a Parquet file, for DuckDB, Spark and pandas.
+//! Exports samples as a Parquet file, for DuckDB, Spark and pandas.
 
 use std::fs::File;
 use std::io::BufWriter;
@@ -17,7 +17,7 @@ use crate::terminal::table::counted;
 
 pub(super) async fn export(api: &Api, args: &ToTable) -> anyhow::Result<Exit> {
     let mut pieces = Pieces::new(args.what.bounds_ms()?);
-    // A wrong selector must not empty the file.
+    // Validate the selectors first, so that an invalid one does not truncate the file.
     args.what.matchers()?;
     let file = File::create(&args.file).with_context(|| format!("cannot write {}", args.file.display()))?;
     let mut table = TableWriter::new(BufWriter::new(file), &["value"])?;
@@ -26,7 +26,7 @@ pub(super) async fn export(api: &Api, args: &ToTable) -> anyhow::Result<Exit> {
         for series in same_once(series) {
             let labels = || series.labels.iter().map(|label| (label.name.as_str(), label.value.as_str()));
             let metric = labels().find(|(name, _)| *name == "__name__").map_or("", |(_, metric)| metric);
-            // Stale markers say that a series ended, and are no numbers.
+            // Skip stale markers, which only mark the end of a series and are not values.
             for sample in series.samples.iter().filter(|sample| !is_stale_nan(sample.value)) {
                 let labels = labels().filter(|(name, _)| *name != "__name__");
                 table.push(sample.timestamp, metric, labels, &[sample.value])?;

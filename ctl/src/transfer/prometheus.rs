@@ -1,4 +1,4 @@
-//! Remote-read: how Prometheus, Mimir, Thanos and Saturn give samples out.
+//! Reads samples by remote-read, from Prometheus, Mimir, Thanos or Saturn.
 
 use anyhow::{Context as _, bail};
 use prost::Message as _;
@@ -11,7 +11,7 @@ use super::{FromServer, Pieces, What};
 use crate::api::Api;
 use crate::terminal::progress::Progress;
 
-/// Largest answer, unpacked.
+/// Maximum size of a decompressed response.
 const ANSWER_BYTES_MAX: usize = 4 << 30;
 
 pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow::Result<()> {
@@ -28,7 +28,8 @@ pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow
     Ok(())
 }
 
-/// The series of the next piece; nothing after the last one. If a server finds a piece too large, it is asked for a shorter one.
+/// Reads the series of the next time slice, or returns `None` after the last one. If the server rejects a
+/// slice as too large, retries with a shorter one.
 pub(super) async fn read_piece(
     server: &Api,
     tenant: Option<&str>,

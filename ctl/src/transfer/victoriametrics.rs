@@ -1,4 +1,5 @@
-//! `/api/v1/export` of VictoriaMetrics: a line of JSON for each series and block.
+//! Imports samples from VictoriaMetrics's `/api/v1/export`, which returns one line of JSON per series and
+//! block.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +46,7 @@ pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow
 }
 
 fn parse(line: &str) -> anyhow::Result<TimeSeries> {
-    // The values are no JSON: some versions write +Inf without quotes.
+    // Parse the values separately, because they are not valid JSON: some versions write +Inf without quotes.
     let (before, rest) = line.rsplit_once(r#","values":["#).context("it has no values")?;
     let (values, after) = rest.split_once(']').context("it is cut")?;
     let Line { metric, timestamps } = serde_json::from_str(&[before, after].concat())?;

@@ -1,4 +1,4 @@
-//! Writes series to a node by remote-write, as fast as it takes them.
+//! Writes series to a node by remote-write, as fast as the node accepts them.
 
 use std::time::Duration;
 
@@ -13,30 +13,30 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, complain, tell};
 use crate::terminal::table::counted;
 
-/// Samples of one request. A native histogram counts as many.
+/// Maximum number of samples per request. A native histogram counts as `HISTOGRAM_WEIGHT` samples.
 const SAMPLES_MAX: usize = 20_000;
 const HISTOGRAM: usize = 20;
-/// Pause before a request is repeated, if the node does not say how long.
+/// Delay before a retry, if the node sends no `Retry-After`.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A node that takes nothing for so many attempts in a row is not going to.
+/// Maximum number of consecutive attempts before the import gives up.
 const ATTEMPTS_MAX: u32 = 300;
 
-/// What was imported.
+/// Statistics of an import.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Written {
     pub(super) samples: u64,
-    /// By the ingest settings of the tenant. They do not count as imported.
+    /// Samples that the tenant's ingest settings dropped. They do not count as imported.
     dropped_samples: u64,
-    /// Requests of which the node refused something for good.
+    /// Requests in which the node permanently rejected some samples.
     refused_requests: u64,
 }
 
-/// Collects series until a request is full.
+/// Buffers series and sends them in full remote-write requests.
 pub(super) struct Writer<'a> {
     api: &'a Api,
     tenant: Option<&'a str>,
-    /// For series that lack them.
+    /// Labels to add to series that lack them.
     labels: &'a [(String, String)],
     waiting: Vec<TimeSeries>,
     weight: usize,
@@ -48,7 +48,7 @@ impl<'a> Writer<'a> {
         Self { api, tenant, labels, waiting: Vec::new(), weight: 0, written: Written::default() }
     }
 
-    /// Takes some samples of a series, ascending in time.
+    /// Adds samples of a series, in ascending time order.
     pub(super) async fn push(&mut self, mut series: TimeSeries) -> anyhow::Result<()> {
         for (name, value) in self.labels {
             if series.labels.iter().all(|label| label.name != *name) {
@@ -73,14 +73,14 @@ impl<'a> Writer<'a> {
         if self.weight >= SAMPLES_MAX { self.send().await } else { Ok(()) }
     }
 
-    /// Sends what waits.
+    /// Sends the buffered series.
     pub(super) async fn send(&mut self) -> anyhow::Result<()> {
         self.weight = 0;
         let timeseries = std::mem::take(&mut self.waiting);
         if timeseries.is_empty() {
             return Ok(());
         }
-        // A write request has its series under the same number.
+        // `QueryResult` has its series under the same field number as a write request.
         let message = QueryResult { timeseries }.encode_to_vec();
         for _ in 0..ATTEMPTS_MAX {
             let (status, headers, body) = self.api.message("/api/v1/write", self.tenant, &message).await?;
@@ -93,7 +93,7 @@ impl<'a> Writer<'a> {
             if status.as_u16() == 429 || status.is_server_error() {
                 tokio::time::sleep(number("retry-after").map_or(PAUSE, Duration::from_secs)).await;
             } else if status.as_u16() == 400 {
-                // The others of the request are stored.
+                // The node has stored the other samples of the request.
                 if self.written.refused_requests == 0 {
                     complain(&format!("the node refuses some samples: {}", text.trim()));
                 }
@@ -106,7 +106,7 @@ impl<'a> Writer<'a> {
         bail!("{} takes no samples at the moment: try again later", self.api.address())
     }
 
-    /// Sends the rest, and says what was done.
+    /// Sends the remaining series, and prints a summary.
     pub(super) async fn finish(mut self, output: Output) -> anyhow::Result<Exit> {
         self.send().await?;
         self.written.samples = self.written.samples.saturating_sub(self.written.dropped_samples);

@@ -1,4 +1,4 @@
-//! A configuration of Alertmanager on disk, with the templates that it names.
+//! Reads an Alertmanager configuration file and the template files that it refers to.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ pub(crate) struct Files {
     template: Vec<PathBuf>,
 }
 
-/// As the API takes them.
+/// A configuration with its templates, in the format of the API.
 #[derive(Deserialize, Serialize)]
 pub(super) struct Texts {
     alertmanager_config: String,

@@ -1,4 +1,5 @@
-//! Alerts of a running cluster: which fire, what happened, and why.
+//! Commands for the alerts of a running cluster: listing, history, explanation, acknowledgement, silences and
+//! configuration.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::terminal::output::{self, Output};
 use crate::terminal::table::{counted, layout};
 use crate::time::{self, DefaultRange, Range, now_ms, rfc3339, unix_seconds};
 
-/// Where tenants' configurations are.
+/// The API path of a tenant's Alertmanager configuration.
 pub(crate) const CONFIGURATION: &str = "/am/api/v1/alerts";
 
 #[derive(Subcommand)]
@@ -145,7 +146,7 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// Labels as PromQL writes them.
+/// Formats labels as PromQL does.
 fn labels(value: &Value) -> String {
     let pairs = value.as_object().into_iter().flatten();
     let pairs: Vec<String> = pairs.map(|(name, value)| format!("{name}={value}")).collect();

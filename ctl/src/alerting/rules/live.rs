@@ -1,4 +1,4 @@
-//! Rules of a running cluster: what they say, what they are, and what they were.
+//! Commands for the rules of a running cluster: listing, reading, loading, deleting, history and restore.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -57,7 +57,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// The text at a path of the API.
+    /// Fetches the body at a path of the API.
     pub(crate) async fn get(&self, api: &Api, path: &str) -> anyhow::Result<String> {
         let parameters = if self.partial { "?partial_response=true" } else { "" };
         api.plain((Method::GET, &format!("{path}{parameters}")), self.tenant.name(), String::new()).await
@@ -98,7 +98,7 @@ pub(crate) struct Restore {
     version: u64,
 }
 
-/// A version of a text.
+/// One version of a stored document.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Version {
     pub(crate) version: u64,
@@ -165,7 +165,7 @@ fn place(args: &Named) -> Result<Vec<(&'static str, String)>, WrongUsage> {
     Ok(vec![("namespace", args.namespace.clone()), ("group", group)])
 }
 
-/// All versions of a text, the newest first.
+/// Fetches all versions of a document, newest first.
 pub(crate) async fn versions(
     api: &Api,
     place: Vec<(&'static str, String)>,
@@ -175,13 +175,13 @@ pub(crate) async fn versions(
     Ok(found.versions)
 }
 
-/// The text of one of the versions.
+/// The content of the version with this number.
 pub(crate) fn text_of(versions: Vec<Version>, wanted: u64) -> anyhow::Result<String> {
     let found = versions.into_iter().find(|version| version.version == wanted);
     found.and_then(|version| version.text).with_context(|| format!("there is no text of version {wanted}"))
 }
 
-/// Each version with its difference from the one before.
+/// Formats each version with its diff from the previous one.
 pub(crate) fn changes(versions: &[Version]) -> String {
     let empty = String::new();
     let text =

@@ -1,4 +1,4 @@
-//! `saturnctl rules test`: files of rule tests, each with the rule files that it names.
+//! `saturnctl rules test`: runs rule test files, each with the rule files that it refers to.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +15,7 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{counted, layout};
 
-/// Most lines that explain one failure; the last ones are shown.
+/// Maximum number of lines that explain one failure; the last ones are shown.
 const EXPLANATIONS_MAX: usize = 40;
 
 #[derive(Args)]
@@ -28,11 +28,11 @@ pub(crate) struct Test {
     explain: bool,
 }
 
-/// How the tests of a file came out.
+/// The results of one test file.
 #[derive(Debug, Serialize)]
 struct Tested {
     file: String,
-    /// Why the file could not be run.
+    /// The error that kept the file from being run.
     error: Option<String>,
     tests: Vec<TestReport>,
 }

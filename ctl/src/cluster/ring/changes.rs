@@ -1,4 +1,5 @@
-//! Changes of the member list: each shows its plan, asks, and says what it started.
+//! Commands that change the member list. Each shows its plan, asks for confirmation, and reports what it
+//! started.
 
 use clap::Args;
 use saturn_promql::format_duration;
@@ -34,7 +35,7 @@ pub(crate) struct How {
 }
 
 impl Change {
-    /// The API's name for it.
+    /// The name of the change in the API.
     fn action(&self) -> &'static str {
         match self {
             Self::Drain(_) => "drain",
@@ -75,7 +76,7 @@ impl Change {
         }
     }
 
-    /// What is true as soon as the cluster has accepted the change; its moves are still to come.
+    /// The message for a change that the cluster has accepted, before its moves have run.
     fn accepted(&self) -> String {
         match self {
             Self::Drain(node) => format!("{node} is draining."),
@@ -108,7 +109,7 @@ async fn plan(api: &Api, change: Option<&Change>) -> anyhow::Result<PlanReport> 
     api.report_of("/api/v1/status/ring/plan", None, &parameters).await
 }
 
-/// Shows the plan, asks, makes the change, and waits if that is wanted.
+/// Shows the plan, asks for confirmation, applies the change, and waits if requested.
 pub(super) async fn make(api: &Api, change: &Change, how: &How, output: Output) -> anyhow::Result<Exit> {
     let planned = plan(api, Some(change)).await?;
     if change.starts_moves() {

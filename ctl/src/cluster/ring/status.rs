@@ -1,4 +1,4 @@
-//! `saturnctl ring status`: once, or again and again.
+//! `saturnctl ring status`: prints the state of the ring once, or continuously with `--watch`.
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, complain, is_unread, print};
 use crate::terminal::table::layout;
 
-/// Pause between two looks of `--watch`.
+/// Interval between the polls of `--watch`.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) async fn show(api: &Api, output: Output) -> anyhow::Result<Exit> {
@@ -20,13 +20,14 @@ pub(super) async fn show(api: &Api, output: Output) -> anyhow::Result<Exit> {
     Ok(Exit::Success)
 }
 
-/// A terminal shows the present; anything else gets what changed.
+/// Runs `--watch`. On a terminal it redraws the status; otherwise it prints the status whenever it changes.
 pub(super) async fn watch(api: &Api, output: Output) -> anyhow::Result<Exit> {
     let redraws = output == Output::Table && io::stdout().is_terminal();
     let mut latest = Some(api.report::<RingReport>(STATUS).await?);
     while let Some(report) = latest {
         if redraws {
-            // From the top left corner, over what was there: clearing the screen first would make it flicker.
+            // Draw over the previous output from the top left corner, because clearing the screen first would
+            // flicker.
             let lines = describe(&report).replace('\n', "\x1b[K\n");
             print(&format!("\x1b[H{lines}\x1b[J"))?;
         } else {
@@ -37,8 +38,8 @@ pub(super) async fn watch(api: &Api, output: Output) -> anyhow::Result<Exit> {
     Ok(Exit::Success)
 }
 
-/// The first report that differs from the one that is shown; `None` once nobody reads. The asked node may restart
-/// meanwhile.
+/// Waits for the first report that differs from the one shown. Returns `None` once standard output is closed.
+/// The node may restart meanwhile.
 async fn next(api: &Api, shown: &RingReport) -> Option<RingReport> {
     let mut is_silent = false;
     while !is_unread() {

@@ -1,4 +1,5 @@
-//! `--wait`: until shards are where they belong. The moves do not need the command: it only watches.
+//! Implements `--wait`: polls until the shards have moved. The command only observes; the moves continue
+//! without it.
 
 use std::time::{Duration, Instant};
 
@@ -16,11 +17,11 @@ use crate::terminal::progress::Progress;
 use crate::terminal::table::counted;
 use crate::time::duration;
 
-/// Pause between two looks.
+/// Interval between status polls.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long a change takes at most to reach the node that is asked.
+/// Maximum time for a change to reach the polled node.
 const CHANGE_ARRIVES_WITHIN: Duration = Duration::from_secs(2);
-/// How long the asked node may be silent, as it is while it restarts.
+/// How long the polled node may be unreachable, for example while it restarts.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
@@ -42,19 +43,19 @@ impl Waiting {
     }
 }
 
-/// What `--wait` waits for.
+/// The condition that `--wait` waits for.
 #[derive(Clone, Copy)]
 pub(super) enum Goal<'a> {
-    /// All shards are on the nodes that the member list asks for.
+    /// All shards are on the nodes that the member list requires.
     Placed,
-    /// The same, and this node is a member.
+    /// All shards are placed, and this node is a member.
     Joined(&'a str),
-    /// No shard is on its way, wherever it should be.
+    /// No shard is moving, regardless of where it belongs.
     Still,
 }
 
 impl Goal<'_> {
-    /// How many moves are to finish before; `None` if nobody can tell yet.
+    /// The number of moves that must finish first, or `None` if that is not known yet.
     fn moves_left(self, report: &RingReport) -> Option<usize> {
         match self {
             Self::Still => Some(report.moves_under_way),
@@ -63,7 +64,7 @@ impl Goal<'_> {
         }
     }
 
-    /// How far it is.
+    /// Describes the progress towards the goal.
     fn describe(self, report: &RingReport) -> String {
         match (self.moves_left(report), self) {
             (None, Self::Joined(node)) if !is_member(report, node) => format!("{node} is not a member yet"),
@@ -76,7 +77,7 @@ impl Goal<'_> {
         }
     }
 
-    /// Why it would never be reached.
+    /// The reason why the goal can never be reached, if there is one.
     fn obstacle(self, report: &RingReport) -> Option<&'static str> {
         let waits = !matches!(self, Self::Still) && report.moves_planned != Some(0);
         let is_stuck = report.is_paused && report.moves_under_way == 0 && waits;
@@ -111,7 +112,7 @@ pub(super) async fn join(api: &Api, node: &str, waiting: &Waiting, output: Outpu
     Ok(Exit::Success)
 }
 
-/// Watches the ring until the goal is reached, and shows it then.
+/// Polls the ring until the goal is reached, and then shows its status.
 pub(super) async fn until(
     goal: Goal<'_>,
     api: &Api,
