@@ -4,12 +4,12 @@
   import { reason } from './api/client';
   import icon from './icon.svg';
   import { PAGES } from './pages';
-  import Palette from './parts/Palette.svelte';
-  import Notice from './parts/Notice.svelte';
-  import SessionMenu from './parts/SessionMenu.svelte';
-  import Shortcuts from './parts/Shortcuts.svelte';
-  import SignIn from './parts/SignIn.svelte';
-  import { go, link, place } from './place.svelte';
+  import Palette from './components/CommandPalette.svelte';
+  import Notice from './components/Notice.svelte';
+  import SessionMenu from './components/SessionMenu.svelte';
+  import Shortcuts from './components/Shortcuts.svelte';
+  import SignIn from './components/SignIn.svelte';
+  import { go, link, place } from './router.svelte';
   import { currentTenant, recognise, session } from './session.svelte';
 
   const page = $derived(PAGES.find(({ path }) => path === place.page) ?? PAGES[0]!);

@@ -1,7 +1,7 @@
 import { mount } from 'svelte';
 import App from './App.svelte';
 import './app.css';
-import { followPrometheusLink } from './place.svelte';
+import { followPrometheusLink } from './router.svelte';
 import { applyTheme } from './session.svelte';
 
 applyTheme();

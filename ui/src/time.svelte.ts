@@ -1,5 +1,5 @@
 /** The range of time that a page shows, as people write it: `now-1h`, or a date. */
-import { change, place } from './place.svelte';
+import { change, place } from './router.svelte';
 
 export interface Range {
   /** In seconds. */

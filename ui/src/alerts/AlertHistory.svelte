@@ -1,10 +1,10 @@
 <script lang="ts">
   import { get, reason } from '../api/client';
   import { nameOf } from '../charts/series';
-  import { holds } from '../parts/filter';
-  import LabelTags from '../parts/LabelTags.svelte';
-  import Notice from '../parts/Notice.svelte';
-  import Wide from '../parts/Wide.svelte';
+  import { holds } from '../components/filter';
+  import LabelTags from '../components/LabelTags.svelte';
+  import Notice from '../components/Notice.svelte';
+  import Wide from '../components/ScrollArea.svelte';
   import { localTime, time } from '../time.svelte';
   import type { HistoryEvent } from './alerts';
 

@@ -8,16 +8,16 @@
   import { inks } from '../charts/colours';
   import { nameOf, toColumns } from '../charts/series';
   import StateTimeline, { spansOf, type Row } from '../charts/StateTimeline.svelte';
-  import { holds } from '../parts/filter';
-  import LabelTags from '../parts/LabelTags.svelte';
-  import Notice from '../parts/Notice.svelte';
-  import Wide from '../parts/Wide.svelte';
+  import { holds } from '../components/filter';
+  import LabelTags from '../components/LabelTags.svelte';
+  import Notice from '../components/Notice.svelte';
+  import Wide from '../components/ScrollArea.svelte';
   import { may } from '../session.svelte';
   import { ago, poll, time } from '../time.svelte';
   import { type Alert, alertsNow, areSame, groups, type Group, type HistoryEvent } from './alerts';
-  import Care from './Care.svelte';
-  import SilenceMaker from './SilenceMaker.svelte';
-  import Why from './Why.svelte';
+  import Care from './AcknowledgeDialog.svelte';
+  import SilenceMaker from './SilenceDialog.svelte';
+  import Why from './ExplainDialog.svelte';
 
   interface Line {
     alert: Alert;

@@ -1,7 +1,7 @@
 <!-- What is wrong, who takes care, and what happened. -->
 <script lang="ts">
-  import Tabs, { currentTab } from '../parts/Tabs.svelte';
-  import TimePicker from '../parts/TimePicker.svelte';
+  import Tabs, { currentTab } from '../components/Tabs.svelte';
+  import TimePicker from '../components/TimePicker.svelte';
   import AlertTable from './AlertTable.svelte';
   import AlertHistory from './AlertHistory.svelte';
   import Routes from './Routes.svelte';

@@ -1,8 +1,8 @@
 <!-- Who is told of an alert, and when, before there is one. -->
 <script lang="ts">
   import { get, reason } from '../api/client';
-  import Notice from '../parts/Notice.svelte';
-  import { pairsIn } from './pairs';
+  import Notice from '../components/Notice.svelte';
+  import { pairsIn } from './labels';
 
   let typed = $state('severity=critical');
   let asked = $state('severity=critical');

@@ -1,8 +1,8 @@
 <!-- The text of a group of rules, as a rule file has it. Older versions can be taken back. -->
 <script lang="ts">
   import { get, reason, send } from '../api/client';
-  import Dialog from '../parts/Dialog.svelte';
-  import Notice from '../parts/Notice.svelte';
+  import Dialog from '../components/Dialog.svelte';
+  import Notice from '../components/Notice.svelte';
   import { localTime } from '../time.svelte';
 
   let { namespace, group, onclose }: { namespace: string; group?: string; onclose: () => void } = $props();

@@ -4,15 +4,15 @@
   import Plus from '@lucide/svelte/icons/plus';
   import { reason } from '../api/client';
   import { formatValue } from '../charts/units';
-  import { holds } from '../parts/filter';
-  import Notice from '../parts/Notice.svelte';
-  import Wide from '../parts/Wide.svelte';
-  import { link } from '../place.svelte';
+  import { holds } from '../components/filter';
+  import Notice from '../components/Notice.svelte';
+  import Wide from '../components/ScrollArea.svelte';
+  import { link } from '../router.svelte';
   import { may } from '../session.svelte';
   import { ago, durationText, time } from '../time.svelte';
   import { groups, type Group } from './alerts';
   import RuleEditor from './RuleEditor.svelte';
-  import Why from './Why.svelte';
+  import Why from './ExplainDialog.svelte';
 
   let filter = $state('');
   let edited = $state.raw<{ namespace: string; group?: string }>();

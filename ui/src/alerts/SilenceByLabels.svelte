@@ -1,8 +1,8 @@
 <!-- Silences alerts that do not fire yet, before planned work for example. -->
 <script lang="ts">
-  import Dialog from '../parts/Dialog.svelte';
-  import SilenceMaker from './SilenceMaker.svelte';
-  import { pairsIn } from './pairs';
+  import Dialog from '../components/Dialog.svelte';
+  import SilenceMaker from './SilenceDialog.svelte';
+  import { pairsIn } from './labels';
 
   let { onclose }: { onclose: () => void } = $props();
   let text = $state('');

@@ -1,8 +1,8 @@
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
   import { reason, sendJson } from '../api/client';
-  import Notice from '../parts/Notice.svelte';
-  import Wide from '../parts/Wide.svelte';
+  import Notice from '../components/Notice.svelte';
+  import Wide from '../components/ScrollArea.svelte';
   import { may } from '../session.svelte';
   import { localTime } from '../time.svelte';
   import { matcherText, silences } from './alerts';

@@ -3,9 +3,9 @@
   import uPlot from 'uplot';
   import 'uplot/dist/uPlot.min.css';
   import { localTime, type Range } from '../time.svelte';
-  import AtCursor from './AtCursor.svelte';
+  import AtCursor from './Tooltip.svelte';
   import Legend from './Legend.svelte';
-  import { drawnValues, lookOf, plotOptions, type Look } from './look';
+  import { drawnValues, lookOf, plotOptions, type Look } from './options';
   import type { Columns } from './series';
   import { formatValue } from './units';
 

@@ -3,9 +3,9 @@
   import uPlot from 'uplot';
   import 'uplot/dist/uPlot.min.css';
   import { localTime, type Range } from '../time.svelte';
-  import AtCursor from './AtCursor.svelte';
+  import AtCursor from './Tooltip.svelte';
   import { heatOf } from './colours';
-  import { axis, timeAxis } from './look';
+  import { axis, timeAxis } from './options';
   import type { Heat } from './series';
   import { digits, formatValue } from './units';
 

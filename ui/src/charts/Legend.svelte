@@ -1,6 +1,6 @@
 <!-- The names of a graph's series with their values. It is also what the graph says to those who do not see it. -->
 <script lang="ts">
-  import { lookOf, type Look } from './look';
+  import { lookOf, type Look } from './options';
   import { summary, type Columns } from './series';
   import { formatValue } from './units';
 

@@ -1,9 +1,9 @@
 <!-- Restores in progress and errors of the archive. It shows nothing in a cluster without an archive. -->
 <script lang="ts">
   import { get, reason } from '../api/client';
-  import Notice from '../parts/Notice.svelte';
+  import Notice from '../components/Notice.svelte';
   import { poll } from '../time.svelte';
-  import type { ArchiveNode } from './report';
+  import type { ArchiveNode } from './status';
 
   const RENEW_MS = 10_000;
 

@@ -2,14 +2,14 @@
 <script lang="ts">
   import { get, reason } from '../api/client';
   import { formatValue } from '../charts/units';
-  import Notice from '../parts/Notice.svelte';
-  import Wide from '../parts/Wide.svelte';
+  import Notice from '../components/Notice.svelte';
+  import Wide from '../components/ScrollArea.svelte';
   import { maySeeCluster } from '../session.svelte';
   import { durationText, localTime, poll } from '../time.svelte';
   import ArchiveNotices from './ArchiveNotices.svelte';
   import MemberTable from './MemberTable.svelte';
   import Ring from './Ring.svelte';
-  import type { Entry, RingReport, Shard } from './report';
+  import type { Entry, RingReport, Shard } from './status';
 
   const RENEW_MS = 3000;
   const CHANGES_SHOWN = 12;

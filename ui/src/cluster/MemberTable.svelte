@@ -1,11 +1,11 @@
 <!-- All nodes, with what can be done about them. Each change shows its plan first. -->
 <script lang="ts">
   import Ellipsis from '@lucide/svelte/icons/ellipsis';
-  import Menu from '../parts/Menu.svelte';
+  import Menu from '../components/Menu.svelte';
   import { session } from '../session.svelte';
   import { ago } from '../time.svelte';
-  import PlanWindow from './PlanWindow.svelte';
-  import type { Member, RingReport } from './report';
+  import PlanWindow from './PlanDialog.svelte';
+  import type { Member, RingReport } from './status';
 
   let { ring, onchange }: { ring: RingReport; onchange: () => void } = $props();
 

@@ -1,7 +1,7 @@
 <!-- The nodes around a circle: each has as much of it as it has of the data. Zones have colours. -->
 <script lang="ts">
   import { colourOf } from '../charts/colours';
-  import type { Member, RingReport } from './report';
+  import type { Member, RingReport } from './status';
 
   let { ring }: { ring: RingReport } = $props();
 

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { place } from '../place.svelte';
-  import Board from './Board.svelte';
+  import { place } from '../router.svelte';
+  import Board from './Dashboard.svelte';
   import Import from './Import.svelte';
   import List from './List.svelte';
 

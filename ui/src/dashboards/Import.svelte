@@ -2,12 +2,12 @@
 <script lang="ts">
   import Upload from '@lucide/svelte/icons/upload';
   import { reason } from '../api/client';
-  import Notice from '../parts/Notice.svelte';
-  import { link } from '../place.svelte';
+  import Notice from '../components/Notice.svelte';
+  import { link } from '../router.svelte';
   import { may } from '../session.svelte';
-  import { save } from './model/boards';
+  import { save } from './model/api';
   import { allPanels, type BoardJson, type Finding, parseBoard } from './model/grafana';
-  import { report } from './model/report';
+  import { report } from './model/compatibility';
 
   interface Taken {
     name: string;

@@ -2,12 +2,12 @@
   import Import from '@lucide/svelte/icons/import';
   import Plus from '@lucide/svelte/icons/plus';
   import { get, reason } from '../api/client';
-  import { holds } from '../parts/filter';
-  import Notice from '../parts/Notice.svelte';
-  import { go, link, place } from '../place.svelte';
+  import { holds } from '../components/filter';
+  import Notice from '../components/Notice.svelte';
+  import { go, link, place } from '../router.svelte';
   import { may } from '../session.svelte';
   import { ago } from '../time.svelte';
-  import { type Entry, list, save } from './model/boards';
+  import { type Entry, list, save } from './model/api';
 
   let mistake = $state('');
   let filter = $state(place.query.get('filter') ?? '');

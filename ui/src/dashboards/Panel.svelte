@@ -7,9 +7,9 @@
   import { withSteps } from '../api/query';
   import Graph from '../charts/Graph.svelte';
   import Heatmap from '../charts/Heatmap.svelte';
-  import type { Mark } from '../charts/look';
-  import Menu from '../parts/Menu.svelte';
-  import { go, link } from '../place.svelte';
+  import type { Mark } from '../charts/options';
+  import Menu from '../components/Menu.svelte';
+  import { go, link } from '../router.svelte';
   import { may } from '../session.svelte';
   import { time, zoom } from '../time.svelte';
   import { load, type PanelData } from './data/data';
@@ -163,7 +163,7 @@
   {#if !isKnownType(panel) && kind === 'graph'}<p class="quiet note">Not as in Grafana: {panel.type}</p>{/if}
 </section>
 {#if isMakingAlert}
-  {#await import('../alerts/AlertMaker.svelte') then { default: AlertMaker }}
+  {#await import('../alerts/CreateAlertDialog.svelte') then { default: AlertMaker }}
     <AlertMaker query={asExplored(asked[0]?.expr)} onclose={() => (isMakingAlert = false)} />
   {/await}
 {/if}

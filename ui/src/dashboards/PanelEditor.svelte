@@ -3,8 +3,8 @@
   import Plus from '@lucide/svelte/icons/plus';
   import Trash2 from '@lucide/svelte/icons/trash-2';
   import QueryField from '../explore/QueryField.svelte';
-  import Dialog from '../parts/Dialog.svelte';
-  import Notice from '../parts/Notice.svelte';
+  import Dialog from '../components/Dialog.svelte';
+  import Notice from '../components/Notice.svelte';
   import { asList, asObject, type PanelJson, type Target } from './model/grafana';
   import Panel from './Panel.svelte';
   import type { Values } from './model/variables';

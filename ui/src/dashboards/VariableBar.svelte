@@ -1,8 +1,8 @@
 <!-- What the dashboard is about: chosen in the address, so that a link has it. -->
 <script lang="ts">
   import ChevronDown from '@lucide/svelte/icons/chevron-down';
-  import Menu from '../parts/Menu.svelte';
-  import { change } from '../place.svelte';
+  import Menu from '../components/Menu.svelte';
+  import { change } from '../router.svelte';
   import { ALL, isFixed, type Values, type Variable } from './model/variables';
 
   let { values }: { values: Values } = $props();

@@ -1,8 +1,8 @@
 <!-- Asks questions in PromQL, each in a panel of its own. -->
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
-  import TimePicker from '../parts/TimePicker.svelte';
-  import { change, place } from '../place.svelte';
+  import TimePicker from '../components/TimePicker.svelte';
+  import { change, place } from '../router.svelte';
   import Panel from './Panel.svelte';
 
   /** Questions are in the address as `q`, `q2`, `q3`, with their views in `view`, `view2`. */

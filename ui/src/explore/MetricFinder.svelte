@@ -2,7 +2,7 @@
 <script lang="ts">
   import { get, reason } from '../api/client';
   import { search } from '../api/search';
-  import Notice from '../parts/Notice.svelte';
+  import Notice from '../components/Notice.svelte';
 
   let { text = '', onchoose }: { text?: string; onchoose: (query: string) => void } = $props();
 

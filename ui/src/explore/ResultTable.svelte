@@ -1,7 +1,7 @@
 <!-- The values of a moment, to sort and to filter. -->
 <script lang="ts">
-  import { holds } from '../parts/filter';
-  import Wide from '../parts/Wide.svelte';
+  import { holds } from '../components/filter';
+  import Wide from '../components/ScrollArea.svelte';
   import { nameOf, type Series, toNumber } from '../charts/series';
   import { digits } from '../charts/units';
 

@@ -3,8 +3,8 @@
   import { post, reason, type Span } from '../api/client';
   import { queryRange, stepFor, withSteps } from '../api/query';
   import { digits, formatValue } from '../charts/units';
-  import Notice from '../parts/Notice.svelte';
-  import Wide from '../parts/Wide.svelte';
+  import Notice from '../components/Notice.svelte';
+  import Wide from '../components/ScrollArea.svelte';
   import { time } from '../time.svelte';
 
   let { query }: { query: string } = $props();

@@ -2,13 +2,13 @@
 <script lang="ts">
   import { get, reason } from '../api/client';
   import { formatValue } from '../charts/units';
-  import LabelTags from '../parts/LabelTags.svelte';
-  import Notice from '../parts/Notice.svelte';
-  import Wide from '../parts/Wide.svelte';
-  import { link } from '../place.svelte';
+  import LabelTags from '../components/LabelTags.svelte';
+  import Notice from '../components/Notice.svelte';
+  import Wide from '../components/ScrollArea.svelte';
+  import { link } from '../router.svelte';
   import { currentTenant } from '../session.svelte';
   import { ago, poll } from '../time.svelte';
-  import { type FleetReport, troubles } from './report';
+  import { type FleetReport, troubles } from './status';
 
   const RENEW_MS = 5000;
   const SHOWN = 200;

@@ -3,12 +3,12 @@
   import { type ActiveAlert, activeAlerts } from '../alerts/alerts';
   import { get, reason } from '../api/client';
   import { formatValue } from '../charts/units';
-  import type { RingReport } from '../cluster/report';
-  import Notice from '../parts/Notice.svelte';
-  import { link } from '../place.svelte';
+  import type { RingReport } from '../cluster/status';
+  import Notice from '../components/Notice.svelte';
+  import { link } from '../router.svelte';
   import { currentTenant, maySeeCluster, session } from '../session.svelte';
   import { poll } from '../time.svelte';
-  import Senders from './Senders.svelte';
+  import Senders from './ClientSetup.svelte';
 
   const RENEW_MS = 10_000;
 

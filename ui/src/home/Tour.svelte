@@ -1,13 +1,13 @@
 <!-- What to try in the demo, with a small shop in which something goes wrong. -->
 <script lang="ts">
   import { reason, send } from '../api/client';
-  import { marksWithin } from '../api/marks';
+  import { marksWithin } from '../api/annotations';
   import { queryRange } from '../api/query';
   import Graph from '../charts/Graph.svelte';
-  import type { Mark } from '../charts/look';
+  import type { Mark } from '../charts/options';
   import { toColumns, type Columns } from '../charts/series';
-  import Notice from '../parts/Notice.svelte';
-  import { link } from '../place.svelte';
+  import Notice from '../components/Notice.svelte';
+  import { link } from '../router.svelte';
   import { localTime, poll } from '../time.svelte';
 
   interface State {

@@ -2,9 +2,9 @@
   import { reason } from '../api/client';
   import { stepFor } from '../api/query';
   import { formatValue } from '../charts/units';
-  import Notice from '../parts/Notice.svelte';
-  import Wide from '../parts/Wide.svelte';
-  import { link } from '../place.svelte';
+  import Notice from '../components/Notice.svelte';
+  import Wide from '../components/ScrollArea.svelte';
+  import { link } from '../router.svelte';
   import { chooseTenant } from '../session.svelte';
   import { time } from '../time.svelte';
   import { refusedIn, refusedText, STEP_MIN, type Usage, usageOf } from './usage';

@@ -1,9 +1,9 @@
 <!-- Which metrics have so many series, and what to do about them. -->
 <script lang="ts">
   import { get, reason } from '../api/client';
-  import Notice from '../parts/Notice.svelte';
-  import Wide from '../parts/Wide.svelte';
-  import { link } from '../place.svelte';
+  import Notice from '../components/Notice.svelte';
+  import Wide from '../components/ScrollArea.svelte';
+  import { link } from '../router.svelte';
 
   interface Count {
     name: string;

@@ -2,9 +2,9 @@
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
   import { get, post, reason } from '../api/client';
-  import Dialog from '../parts/Dialog.svelte';
-  import Notice from '../parts/Notice.svelte';
-  import Wide from '../parts/Wide.svelte';
+  import Dialog from '../components/Dialog.svelte';
+  import Notice from '../components/Notice.svelte';
+  import Wide from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
   import { ago } from '../time.svelte';
 

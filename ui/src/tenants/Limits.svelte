@@ -1,8 +1,8 @@
 <!-- The settings of the tenant, to change. What is not set for it holds for all tenants. -->
 <script lang="ts">
   import { get, post, reason } from '../api/client';
-  import Notice from '../parts/Notice.svelte';
-  import Wide from '../parts/Wide.svelte';
+  import Notice from '../components/Notice.svelte';
+  import Wide from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
 
   interface Setting {

@@ -1,7 +1,7 @@
 <!-- How much a tenant uses, what it may, and what it costs. -->
 <script lang="ts">
-  import Tabs, { currentTab } from '../parts/Tabs.svelte';
-  import TimePicker from '../parts/TimePicker.svelte';
+  import Tabs, { currentTab } from '../components/Tabs.svelte';
+  import TimePicker from '../components/TimePicker.svelte';
   import { currentTenant, maySeeCluster, session } from '../session.svelte';
   import AllTenants from './AllTenants.svelte';
   import Cardinality from './Cardinality.svelte';

@@ -3,7 +3,7 @@
   import { stepFor } from '../api/query';
   import Graph from '../charts/Graph.svelte';
   import type { Columns } from '../charts/series';
-  import Notice from '../parts/Notice.svelte';
+  import Notice from '../components/Notice.svelte';
   import { time, zoom } from '../time.svelte';
   import { refusedIn, refusedText, STEP_MIN, type Usage, usageOf } from './usage';
 

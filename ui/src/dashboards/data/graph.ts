@@ -1,5 +1,5 @@
 /** Frames as the columns of a graph, with the look that their fields ask for. */
-import type { ColumnLook, Look, Threshold } from '../../charts/look';
+import type { ColumnLook, Look, Threshold } from '../../charts/options';
 import type { Columns } from '../../charts/series';
 import { namedColour } from '../../charts/colours';
 import { customOf, fixedColour } from './fields';

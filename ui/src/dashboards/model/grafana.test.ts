@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest';
 import { allPanels, isKnownType, kindOf, type PanelJson, parseBoard } from './grafana';
 import { arrange, COLUMNS, layout } from './layout';
 import { modernised } from './legacy';
-import { report } from './report';
+import { report } from './compatibility';
 import { readQuery } from './variables';
 
 const SHARED = join(import.meta.dirname, '../../../../../shared/grafana/dashboards');

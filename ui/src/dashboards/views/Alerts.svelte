@@ -1,8 +1,8 @@
 <script lang="ts">
   import { activeAlerts } from '../../alerts/alerts';
   import { reason } from '../../api/client';
-  import LabelTags from '../../parts/LabelTags.svelte';
-  import { link } from '../../place.svelte';
+  import LabelTags from '../../components/LabelTags.svelte';
+  import { link } from '../../router.svelte';
   import { time } from '../../time.svelte';
 
   const found = $derived.by(() => {

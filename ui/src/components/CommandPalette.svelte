@@ -3,7 +3,7 @@
   import { get } from '../api/client';
   import { search } from '../api/search';
   import { PAGES } from '../pages';
-  import { go, link } from '../place.svelte';
+  import { go, link } from '../router.svelte';
   import { chooseTheme, isDark, may } from '../session.svelte';
   import { holds } from './filter';
 

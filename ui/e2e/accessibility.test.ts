@@ -1,7 +1,7 @@
 /** Each page, for everybody, on a large and on a small screen. */
 import { mkdirSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { visit } from './visitor';
+import { visit } from './browser';
 
 const PAGES: [string, string][] = [
   ['home', ''],

@@ -1,6 +1,6 @@
 /** Who may do what: somebody who only reads, and somebody who runs the cluster. */
 import { expect, test } from 'vitest';
-import { visit, type Visitor } from './visitor';
+import { visit, type Visitor } from './browser';
 
 async function signIn({ page }: Visitor, key: string): Promise<void> {
   await page.getByLabel('API key, or password').fill(key);

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { annotationsOf, marksOf } from './marks';
+import { annotationsOf, marksOf } from './annotations';
 
 it('marks where something begins', () => {
   const values = [10, 20, 30, 60, 70].map((time): [number, string] => [time, time === 10 ? '0' : '1']);

@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { ACTION_TIMEOUT_MS, visit } from './visitor';
+import { ACTION_TIMEOUT_MS, visit } from './browser';
 
 const FOLDER = process.env.GRAFANA_DASHBOARDS ?? '';
 

@@ -1,8 +1,8 @@
 <!-- Says that somebody takes care: messages about the alert are not repeated meanwhile. -->
 <script lang="ts">
   import { post, reason } from '../api/client';
-  import Dialog from '../parts/Dialog.svelte';
-  import Notice from '../parts/Notice.svelte';
+  import Dialog from '../components/Dialog.svelte';
+  import Notice from '../components/Notice.svelte';
   import { type Alert, selectorOf } from './alerts';
 
   let { alert, onclose }: { alert: Alert; onclose: () => void } = $props();

@@ -1,7 +1,7 @@
 /** Marks that a dashboard's own queries find, such as restarts. */
-import { marksWithin } from '../../api/marks';
+import { marksWithin } from '../../api/annotations';
 import { queryRange, stepFor } from '../../api/query';
-import type { Mark } from '../../charts/look';
+import type { Mark } from '../../charts/options';
 import { type Series, toNumber } from '../../charts/series';
 import type { Range } from '../../time.svelte';
 import { asList, asObject, type BoardJson, type Json } from '../model/grafana';

@@ -1,7 +1,7 @@
 import { createServer, request } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { expect, test } from 'vitest';
-import { URL_BASE, visit } from './visitor';
+import { URL_BASE, visit } from './browser';
 
 test('from the first visit to a graph, a closer look, and a link to it', async () => {
   const { page, open, leave } = await visit();

@@ -5,9 +5,9 @@
   import { inks } from '../charts/colours';
   import { shortNames, toColumns, type Columns } from '../charts/series';
   import StateTimeline, { type Row } from '../charts/StateTimeline.svelte';
-  import Dialog from '../parts/Dialog.svelte';
-  import Notice from '../parts/Notice.svelte';
-  import { go } from '../place.svelte';
+  import Dialog from '../components/Dialog.svelte';
+  import Notice from '../components/Notice.svelte';
+  import { go } from '../router.svelte';
   import { durationText, parseDuration, type Range } from '../time.svelte';
   import type { Group } from './alerts';
 

@@ -1,5 +1,5 @@
 /** What happened besides, such as deployments. */
-import type { Mark } from '../charts/look';
+import type { Mark } from '../charts/options';
 import type { Range } from '../time.svelte';
 import { get } from './client';
 

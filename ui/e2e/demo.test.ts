@@ -1,6 +1,6 @@
 /** What `saturn demo` shows a newcomer. */
 import { expect, test } from 'vitest';
-import { visit } from './visitor';
+import { visit } from './browser';
 
 test(
   'something goes wrong in the shop, people hear of it, and a node dies meanwhile',

@@ -1,7 +1,7 @@
 <!-- The parts of a page. Each has an address of its own. -->
 <script lang="ts" module>
   import type { Component } from 'svelte';
-  import { link, place } from '../place.svelte';
+  import { link, place } from '../router.svelte';
 
   export interface Tab {
     /** What follows the page in the address; empty: nothing. */

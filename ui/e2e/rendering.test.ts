@@ -1,6 +1,6 @@
 /** How long a graph takes to draw. The server must be idle, because it shares the CPU with the browser. */
 import { expect, test } from 'vitest';
-import { visit } from './visitor';
+import { visit } from './browser';
 
 test('50 series with 1,000 points each are drawn in under 50 ms', async () => {
   const { page, open, leave } = await visit({ width: 2200 });

@@ -1,6 +1,6 @@
 /** Twenty agents have returned from a wrong configuration. */
 import { expect, test } from 'vitest';
-import { visit } from './visitor';
+import { visit } from './browser';
 
 test('the page of the fleet says why a rollout stopped, and finds a host', async () => {
   const { page, open, leave, barriers } = await visit();

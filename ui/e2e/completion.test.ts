@@ -1,6 +1,6 @@
 /** A tenant with a million metric names. */
 import { expect, test } from 'vitest';
-import { visit } from './visitor';
+import { visit } from './browser';
 
 test('names are completed at once, however many there are', async () => {
   const { page, open, leave } = await visit();

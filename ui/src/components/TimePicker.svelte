@@ -6,7 +6,7 @@
   import Clock from '@lucide/svelte/icons/clock';
   import RefreshCw from '@lucide/svelte/icons/refresh-cw';
   import ZoomOut from '@lucide/svelte/icons/zoom-out';
-  import { change, place } from '../place.svelte';
+  import { change, place } from '../router.svelte';
   import { durationText, localTime, parseTime, poll, showRange, tick, time, zoom } from '../time.svelte';
   import Menu from './Menu.svelte';
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { visit } from './visitor';
+import { visit } from './browser';
 
 test('a dashboard is made, arranged without a mouse, saved, changed and taken back', async () => {
   const { page, open, leave } = await visit();

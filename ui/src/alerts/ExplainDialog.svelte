@@ -1,8 +1,8 @@
 <!-- Why an alert fired or not: each evaluation of its rule, with its reason. Equal ones in a row are one line. -->
 <script lang="ts">
   import { get, reason } from '../api/client';
-  import Dialog from '../parts/Dialog.svelte';
-  import Notice from '../parts/Notice.svelte';
+  import Dialog from '../components/Dialog.svelte';
+  import Notice from '../components/Notice.svelte';
   import { localTime, time } from '../time.svelte';
   import type { Group } from './alerts';
 

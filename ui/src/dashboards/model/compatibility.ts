@@ -1,7 +1,7 @@
 /** Names everything in a dashboard that is not drawn, or otherwise than in Grafana. */
 import { knowsUnit } from '../../charts/units';
 import { knowsMatcher } from '../data/fields';
-import { annotationsOf, queryOf } from '../data/marks';
+import { annotationsOf, queryOf } from '../data/annotations';
 import {
   allPanels,
   asList,

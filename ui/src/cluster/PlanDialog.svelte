@@ -2,10 +2,10 @@
 <script lang="ts">
   import { get, post, reason } from '../api/client';
   import { formatValue } from '../charts/units';
-  import Dialog from '../parts/Dialog.svelte';
-  import Notice from '../parts/Notice.svelte';
+  import Dialog from '../components/Dialog.svelte';
+  import Notice from '../components/Notice.svelte';
   import { durationText } from '../time.svelte';
-  import type { Plan } from './report';
+  import type { Plan } from './status';
 
   interface Props {
     action: string;

@@ -2,8 +2,8 @@
 <script lang="ts">
   import { reason } from '../api/client';
   import { nameOf, type Labels } from '../charts/series';
-  import Dialog from '../parts/Dialog.svelte';
-  import Notice from '../parts/Notice.svelte';
+  import Dialog from '../components/Dialog.svelte';
+  import Notice from '../components/Notice.svelte';
   import { parseDuration } from '../time.svelte';
   import { type Alert, alertsNow, isMatched, type Matcher, silence } from './alerts';
 
