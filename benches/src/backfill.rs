@@ -1,5 +1,7 @@
-//! Old samples in bulk, into an engine whose memory holds newer samples of the same series: what they cost beside
-//! the same samples in an engine that holds nothing, and by the door for replicas.
+//! Backfill benchmark: bulk ingestion of old samples into the storage engine.
+//!
+//! Compares three cases: appending to an empty engine, appending to an engine whose head holds newer samples
+//! of the same series, and importing through the replica import path.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,40 +16,41 @@ use crate::engine::{FINGERPRINTS_MAX, SHARDS, append, cut};
 use crate::load::TENANT;
 use crate::usage::process_cpu_seconds;
 
-/// Bytes of memory at which a flush starts: small, so that there are many.
+/// Head size that triggers a flush, in bytes. It is small so that many flushes happen.
 const HEAD_BYTES_MAX: usize = 32 << 20;
-/// How long an append that was refused for overload waits.
+/// Delay before retrying an append that was rejected because of overload.
 const RETRY_AFTER: Duration = Duration::from_millis(5);
-/// Bytes of samples of one chunk, and chunks that are taken together.
+/// Size of the samples in one export chunk, in bytes, and the number of chunks imported together.
 const CHUNK_BYTES: usize = 4 << 20;
 const CHUNKS: usize = 8;
 
-/// What one way cost.
+/// Cost of one backfill method.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BackfillFigures {
-    /// Samples, of the old ones only.
+    /// Number of backfilled samples, excluding the live ones.
     pub samples: u64,
-    /// CPU of this process for them, in seconds: from requests' bytes, or from another engine, to segments.
+    /// CPU time of this process, in seconds, from request bytes (or from the source engine) to segments.
     pub cpu_seconds: f64,
-    /// Most bytes of samples that were in memory.
+    /// Peak size of the head, in bytes.
     pub head_bytes_max: u64,
 }
 
-/// Figures of the three ways.
+/// Costs of the three backfill methods.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Backfill {
-    /// Into an engine that held nothing.
+    /// Appending to an empty engine.
     pub alone: BackfillFigures,
-    /// Into one that held newer samples of the same series.
+    /// Appending to an engine that holds newer samples of the same series.
     pub beside_live: BackfillFigures,
-    /// From the first engine into another that held such newer samples, by the door for replicas.
+    /// Importing from the first engine, through the replica import path, into another engine that holds such
+    /// newer samples.
     pub by_door: BackfillFigures,
 }
 
-/// Sends `old` to engines in `folder`, some of which have `live` in memory.
+/// Backfills `old` into three engines in `dir`, two of which already hold `live` in their head.
 ///
 /// # Errors
-/// If engines fail, or do not hold the same in the end.
+/// Fails if an engine fails, or if the engines end up with different backfilled samples.
 pub async fn measure_backfill(live: &Load, old: &Load, folder: &Path) -> Result<Backfill> {
     let first = open(&folder.join("alone"))?;
     let alone = send_and_flush(&first, old).await?;
@@ -89,7 +92,7 @@ async fn send_and_flush(engine: &Engine, load: &Load) -> Result<BackfillFigures>
     Ok(BackfillFigures { samples: load.samples, cpu_seconds, head_bytes_max })
 }
 
-/// Appends the load. Returns the most bytes that were in memory.
+/// Appends the load. Returns the peak head size, in bytes.
 async fn send(engine: &Engine, load: &Load) -> Result<u64> {
     let tenant = TenantId::new(TENANT)?;
     let known = FingerprintCache::new(FINGERPRINTS_MAX);
@@ -108,7 +111,7 @@ fn is_overload(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(StorageError::Overloaded { .. }))
 }
 
-/// Gives all shards of one engine to another.
+/// Exports all shards of `from` and imports them into `to`.
 fn take(from: &Engine, to: &Engine) -> Result<BackfillFigures> {
     let started = process_cpu_seconds("self")?;
     let mut figures = BackfillFigures { samples: 0, cpu_seconds: 0.0, head_bytes_max: to.stats().head_bytes };

@@ -1,5 +1,5 @@
-//! The storage engine alone, in this process: from a request's bytes to merged segments, without HTTP,
-//! replication and other processes.
+//! In-process benchmark of the storage engine: from request bytes to compacted segments, without HTTP,
+//! replication or other processes.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -21,61 +21,62 @@ use crate::Load;
 use crate::load::TENANT;
 use crate::usage::{disk_bytes, process_cpu_seconds, written_bytes};
 
-/// Shards of the engine, as many as a node has by default.
+/// Number of shards in the engine, equal to a node's default.
 pub(crate) const SHARDS: u16 = 64;
 
-/// Requests under way at a time.
+/// Maximum number of requests in flight.
 const IN_FLIGHT_MAX: usize = 8;
 
-/// Time between two flushes, in the data's own time, in milliseconds.
+/// Interval between flushes, in milliseconds of data time.
 const FLUSH_INTERVAL_MS: i64 = 30 * 60_000;
 
-/// Later than all data by so much, every window is closed, in milliseconds.
+/// Time after the last sample at which every window is closed, in milliseconds.
 const CLOSED_AFTER_MS: i64 = 3 * 24 * 3_600_000;
 
-/// Series whose fingerprints are remembered, as a gateway does.
+/// Capacity of the fingerprint cache, in series. A gateway uses such a cache too.
 pub(crate) const FINGERPRINTS_MAX: usize = 4 << 20;
 
-/// Largest request, in bytes, decompressed.
+/// Maximum decompressed request size, in bytes.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
 
-/// What one sample cost.
+/// CPU and disk cost of running a load through the engine.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EngineFigures {
-    /// Samples, stale markers included.
+    /// Number of samples, including stale markers.
     pub samples: u64,
-    /// CPU of this process from the requests' bytes to durable samples, in seconds.
+    /// CPU time of this process from request bytes to durable samples, in seconds.
     pub append_cpu_seconds: f64,
-    /// CPU of the flushes, in seconds.
+    /// CPU time of the flushes, in seconds.
     pub flush_cpu_seconds: f64,
-    /// CPU of the merges, in seconds.
+    /// CPU time of the compactions, in seconds.
     pub merge_cpu_seconds: f64,
-    /// Bytes that were written to disk for all of it.
+    /// Total bytes written to disk.
     pub written_bytes: u64,
-    /// The data directory after everything was flushed, in bytes; merges of closed windows included.
+    /// Size of the data directory after the final flush, in bytes. Closed windows are already compacted at
+    /// this point.
     pub flushed_bytes: u64,
-    /// The data directory after all merges, in bytes.
+    /// Size of the data directory after all compactions, in bytes.
     pub merged_bytes: u64,
-    /// Of it, the tables with samples.
+    /// The part of `compacted_bytes` that holds samples.
     pub merged_data_bytes: u64,
-    /// Of it, samples that are kept of half-hours, and those of quarter-days.
+    /// The part of `compacted_data_bytes` in the 30-minute and in the 6-hour downsampling tier.
     pub kept_bytes: (u64, u64),
-    /// Of it, the index.
+    /// The part of `compacted_bytes` that holds the index.
     pub merged_index_bytes: u64,
 }
 
-/// One request, cut into batches.
+/// One request, split into per-shard batches.
 pub(crate) struct Batches {
     request: Vec<u8>,
     batches: Vec<ShardBatch>,
-    /// Per batch and series, where it is in the request.
+    /// For each batch and series, the series' byte range in the request.
     ranges: Vec<Vec<(u32, u32)>>,
     samples: u64,
     end_ms: i64,
 }
 
-/// Runs a load through an engine in `folder`: flushes every half hour of its time, merges after each flush,
-/// and compares every sample at the end.
+/// Runs a load through an engine in `dir`. Flushes every half hour of data time, compacts after each flush,
+/// and verifies every sample at the end.
 pub async fn measure_engine(load: &Load, folder: &Path) -> Result<EngineFigures> {
     let engine = open(folder)?;
     let tenant = TenantId::new(TENANT)?;
@@ -120,7 +121,7 @@ pub async fn measure_engine(load: &Load, folder: &Path) -> Result<EngineFigures>
     }
     figures.append_cpu_seconds += process_cpu_seconds("self")? - started;
     flush_and_merge(&engine, load.end_ms, &mut figures)?;
-    // Closed, because RocksDB gives back what it reserved for its own log.
+    // Close the engine first, so that RocksDB releases the space that it preallocated for its log.
     engine.close()?;
     drop(engine);
     figures.flushed_bytes = disk_bytes(folder)?;
@@ -139,7 +140,7 @@ pub async fn measure_engine(load: &Load, folder: &Path) -> Result<EngineFigures>
     Ok(figures)
 }
 
-/// What the data directory of a node that does not run takes: all flushed, and all merged.
+/// Returns the size of a stopped node's data directory after a full flush, and after full compaction.
 pub(crate) fn weigh_data_dir(data_dir: &Path) -> Result<(u64, u64)> {
     let folder = data_dir.join("storage");
     let engine = open(&folder)?;
@@ -156,7 +157,7 @@ pub(crate) fn weigh_data_dir(data_dir: &Path) -> Result<(u64, u64)> {
 
 fn open(folder: &Path) -> Result<Engine> {
     let mut options = EngineOptions::new(folder);
-    // Flushes come when they are asked for.
+    // Only explicit flushes are wanted.
     options.flush_interval = Duration::from_secs(24 * 3600);
     Ok(Engine::open(options, &mut Registry::default())?)
 }
@@ -171,7 +172,7 @@ fn flush_and_merge(engine: &Engine, now_ms: i64, figures: &mut EngineFigures) ->
     Ok(())
 }
 
-/// As a gateway does it: walks the request, hashes labels, cuts by shard.
+/// Parses a request, fingerprints the label sets and splits the series by shard, as a gateway does.
 pub(crate) fn cut(body: &[u8], tenant: &TenantId, fingerprints: &FingerprintCache) -> Result<Batches> {
     let request = snappy::decompress(body, REQUEST_BYTES_MAX)?;
     let mut of_shard = vec![None; usize::from(SHARDS)];
@@ -215,7 +216,7 @@ pub(crate) fn cut(body: &[u8], tenant: &TenantId, fingerprints: &FingerprintCach
     Ok(Batches { request, batches, ranges, samples, end_ms })
 }
 
-/// Appends, and once more with labels what the engine does not know.
+/// Appends the batches, then resends with labels the series that the engine does not know yet.
 pub(crate) async fn append(engine: Engine, cut: Batches) -> Result<()> {
     let batches: Vec<Arc<ShardBatch>> = cut.batches.into_iter().map(Arc::new).collect();
     let outcomes = engine.append(batches.clone()).await?;
@@ -238,7 +239,7 @@ pub(crate) async fn append(engine: Engine, cut: Batches) -> Result<()> {
     Ok(())
 }
 
-/// Every sample of the load is there, bit by bit, and nothing else is.
+/// Checks that the engine holds exactly the samples of the load, bit for bit.
 fn check_samples(engine: &Engine, load: &Load, tenant: &TenantId) -> Result<()> {
     let fingerprints = FingerprintCache::new(FINGERPRINTS_MAX);
     let mut expected: HashMap<Fingerprint, Vec<(i64, u64)>> = HashMap::new();

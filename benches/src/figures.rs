@@ -1,4 +1,4 @@
-//! What came out of a run, and the table of several.
+//! Results of ingestion runs, and helpers for reporting them.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -6,22 +6,22 @@ use std::path::Path;
 
 use crate::Sent;
 
-/// What one run gave.
+/// Result of one ingestion run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Figures {
-    /// What was measured.
+    /// Name of the system under test.
     pub name: String,
-    /// Copies of each sample that it keeps.
+    /// Number of copies that the system stores of each sample.
     pub copies: u64,
-    /// Samples that were sent, each counted once.
+    /// Number of samples sent, each counted once.
     pub samples: u64,
-    /// How the sending went.
+    /// Client-side statistics of the run.
     pub sent: Sent,
-    /// CPU time of all its processes from the first request to the last answer.
+    /// CPU time of all of the system's processes, from the first request to the last response.
     pub cpu_seconds: f64,
-    /// The same until it was stopped in good order, without the check by queries.
+    /// CPU time from the first request until the end of a clean shutdown, excluding the verification queries.
     pub cpu_seconds_to_stop: f64,
-    /// What its data takes on disk after that.
+    /// Disk usage of the data after the shutdown.
     pub disk_bytes: u64,
 }
 
@@ -39,7 +39,7 @@ impl Figures {
     }
 }
 
-/// The runs as a markdown table.
+/// Formats the runs as a Markdown table.
 pub fn table(runs: &[Figures]) -> String {
     let mut text = String::from(
         "| what | samples/s | CPU-s per 10^6 samples | ... with clean stop | request p50 | p99 | retries | bytes/sample, one copy | in all |\n|---|---|---|---|---|---|---|---|---|\n",
@@ -64,13 +64,13 @@ pub fn table(runs: &[Figures]) -> String {
     text
 }
 
-/// The one in the middle, the larger of two.
+/// Returns the median; for an even number of values, the larger of the two middle ones.
 pub fn median(mut values: Vec<f64>) -> f64 {
     values.sort_unstable_by(f64::total_cmp);
     values[values.len() / 2]
 }
 
-/// One line about this machine: processors, kernel, and the file system that the data is on.
+/// Describes this machine in one line: processors, kernel, and the file system that holds the data.
 pub fn machine() -> String {
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model =
@@ -88,14 +88,14 @@ pub fn machine() -> String {
     )
 }
 
-/// The type of the file system that a folder is on: that of the longest mount point above it.
+/// Returns the type of the file system that holds a directory, by the longest matching mount point.
 fn file_system_of<'a>(folder: &Path, mounts: &'a str) -> Option<&'a str> {
     let fields = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
         Some((fields.next()?, fields.next()?))
     });
     let above = fields.filter(|(mount_point, _)| folder.starts_with(mount_point));
-    // Of equals the last: it was mounted over the others.
+    // Among equal mount points the last one wins, because it was mounted over the others.
     above.max_by_key(|(mount_point, _)| mount_point.len()).map(|(_, kind)| kind)
 }
 

@@ -1,13 +1,15 @@
-//! Hosts as dashboards ask for them: counters of CPU time by core and mode, latency histograms, memory, `up`, and metrics of
-//! an application. Hosts are scraped a few at a time, evenly over the interval.
+//! Load generator for dashboard benchmarks: a fleet of hosts with CPU time counters by core and mode, latency
+//! histograms, memory gauges, `up`, and application metrics.
+//!
+//! Hosts are scraped in small groups, spread evenly over the scrape interval.
 
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
 
 use crate::{Load, SCRAPE_INTERVAL_MS};
 
-/// Series of a host.
+/// Number of series per host.
 pub const SERIES_PER_HOST: usize = 100;
-/// Series in one request of old samples, a day of each.
+/// Series per backfill request, each with a day of samples.
 const SERIES_PER_OLD_REQUEST: usize = 10;
 const DAY_MS: i64 = 24 * 3_600_000;
 /// Hosts in one request.
@@ -15,17 +17,17 @@ const HOSTS_PER_REQUEST: usize = 20;
 const MODES: [&str; 8] = ["idle", "iowait", "irq", "nice", "softirq", "steal", "system", "user"];
 const BOUNDS: [&str; 12] =
     ["0.005", "0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "2.5", "5", "10", "+Inf"];
-/// Metrics that an application has one series of on each host.
+/// Number of application metrics, each with one series per host.
 const APP_METRICS: usize = 10;
 
-/// How a series moves: its value in a round.
+/// The pattern that determines a series' value in each round.
 #[derive(Clone, Copy, Debug)]
 enum Shape {
-    /// Grows by about so many hundredths.
+    /// Grows by about this many hundredths per round.
     Seconds(u64),
-    /// Grows by about so much.
+    /// Grows by about this much per round.
     Counter(u64),
-    /// Wanders below this.
+    /// Varies randomly below this bound.
     Gauge(u64),
     Constant(f64),
 }
@@ -33,22 +35,22 @@ enum Shape {
 /// The series of all hosts.
 #[derive(Debug)]
 pub struct Fleet {
-    /// Encoded labels of each series, host after host.
+    /// Encoded labels and value pattern of each series, ordered by host.
     series: Vec<(Vec<u8>, Shape)>,
 }
 
 impl Fleet {
-    /// So many hosts.
+    /// Creates a fleet of `hosts` hosts.
     pub fn new(hosts: usize) -> Self {
         Self { series: (0..hosts).flat_map(series_of).collect() }
     }
 
-    /// Requests in a round of [`Fleet::load`]; they are sent at even distances.
+    /// Returns the number of requests per round of [`Fleet::load`]. They are evenly spaced in time.
     pub fn requests_per_round(&self) -> usize {
         self.series.len().div_ceil(SERIES_PER_HOST * HOSTS_PER_REQUEST)
     }
 
-    /// The samples of some rounds; round 0 is at `start_ms`.
+    /// Returns the load for a range of scrape rounds. Round 0 is at `start_ms`.
     pub fn load(&self, rounds: std::ops::Range<usize>, start_ms: i64) -> Load {
         let (count, mut requests) = (rounds.len(), Vec::new());
         let time_of = |round: usize| start_ms + i64::try_from(round).unwrap_or(i64::MAX) * SCRAPE_INTERVAL_MS;
@@ -75,7 +77,8 @@ impl Fleet {
         }
     }
 
-    /// The samples of some days, as somebody sends them who brings old data; day 0 begins at `start_ms`.
+    /// Returns the load for a range of days, batched as a backfill client would send it. Day 0 begins at
+    /// `start_ms`.
     pub fn days(&self, days: std::ops::Range<i64>, start_ms: i64) -> Load {
         let (rounds, count) = (DAY_MS / SCRAPE_INTERVAL_MS, days.end - days.start);
         let mut requests = Vec::new();
@@ -163,7 +166,7 @@ fn series_of(host: usize) -> Vec<(Vec<u8>, Shape)> {
     series
 }
 
-/// Series of a host without those that fill it up.
+/// Returns the number of series per host, excluding the network series that pad it to [`SERIES_PER_HOST`].
 fn series_count() -> usize {
     3 + 4 * MODES.len() + 2 * BOUNDS.len() + APP_METRICS
 }

@@ -1,4 +1,5 @@
-//! What kept samples save: dashboards of a month and the increase of a week, on the storage engine alone.
+//! Downsampling benchmark: compares queries over downsampled and raw data on the storage engine alone, for
+//! month-long dashboards and a one-week increase.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -23,12 +24,13 @@ use crate::scan::best_of;
 const MINUTE: i64 = 60_000;
 const DAY: i64 = 24 * 60 * MINUTE;
 const DAYS: i64 = 30;
-/// A day in UTC begins here.
+/// The start of a UTC day.
 const START: i64 = 1_767_225_600_000;
-/// By then, what is kept of all days is joined.
+/// A time by which the downsampled data of all days has been compacted.
 const LATER: i64 = START + 100 * DAY;
 
-/// What is asked, over a month with a step of half an hour, or once at an odd second.
+/// Queries with their steps: range queries over a month with a 30-minute step, and an instant query (`None`)
+/// at an unaligned time.
 const QUERIES: [(&str, Option<i64>); 5] = [
     ("sum by (mode) (rate(node_cpu_seconds_total[1815s]))", Some(30 * MINUTE)),
     (
@@ -40,30 +42,31 @@ const QUERIES: [(&str, Option<i64>); 5] = [
     ("sum(increase(node_network_receive_bytes_total[7d]))", None),
 ];
 
-/// What a query cost, in seconds of CPU and samples.
+/// Cost of a query in CPU time and samples read.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Cost {
-    /// CPU of one thread.
+    /// CPU time of one thread, in seconds.
     pub cpu_seconds: f64,
-    /// Samples that the engine gave.
+    /// Number of samples that the engine returned.
     pub samples: u64,
 }
 
-/// One query with kept samples and without.
+/// Cost of one query with and without downsampled data.
 #[derive(Debug, Clone, PartialEq)]
 pub struct KeptFigures {
-    /// What was asked.
+    /// The PromQL query.
     pub query: &'static str,
-    /// With kept samples.
+    /// Cost when downsampled data is used.
     pub kept: Cost,
-    /// From all samples.
+    /// Cost when all raw samples are read.
     pub all: Cost,
 }
 
-/// Fills an engine in `folder` with a month of some hosts, and asks it both ways.
+/// Fills an engine in `dir` with a month of data from `hosts` hosts, and runs each query on downsampled and
+/// on raw data.
 ///
 /// # Errors
-/// If the engine fails, or the answers differ.
+/// Fails if the engine fails or the results differ.
 pub async fn measure_kept(hosts: usize, folder: &Path) -> Result<Vec<KeptFigures>> {
     let mut options = EngineOptions::new(folder);
     options.flush_interval = Duration::from_secs(24 * 3600);
@@ -129,7 +132,7 @@ fn values(value: Value) -> Vec<f64> {
     }
 }
 
-/// Reads from an engine as a node does that has all shards.
+/// Query source that reads from an engine like a node that holds all shards.
 struct Samples<'a> {
     engine: &'a Engine,
     needs_all: bool,

@@ -1,13 +1,15 @@
-//! Benchmarks, and side-by-side runs against peers.
+//! Benchmarks of Saturn, including side-by-side runs against peers (Prometheus and VictoriaMetrics).
 //!
-//! * [`Load`]: the requests of real senders, encoded before anything is measured; [`Fleet`]: those of hosts as dashboards show them.
-//! * [`send_all`]: sends them and keeps the time.
-//! * [`Subject`]: what is measured, Saturn or a peer, by its processes and folders.
-//! * [`record`]: real data, for a load of its requests.
-//! * [`measure_engine`]: the storage engine alone, in this process; [`measure_kept`]: what its kept samples save.
-//! * [`measure`]: one run; [`Figures`]: what came out, and the table of several.
+//! - [`Load`]: realistic remote-write requests, encoded before the measurement. [`Fleet`] generates loads for
+//!   dashboard queries.
+//! - [`send_all`]: sends a load and records the latencies.
+//! - [`SystemUnderTest`]: Saturn or a peer, with its processes and data directories.
+//! - [`record`]: records real remote-write traffic for use as a load.
+//! - [`measure_engine`]: benchmarks the storage engine in this process. [`measure_downsampling`] measures the
+//!   savings of downsampling.
+//! - [`measure`]: performs one ingestion run and returns a [`RunResult`].
 //!
-//! The benchmarks are the subcommands of `src/bin/saturn-bench/`.
+//! The benchmarks are the subcommands in `src/bin/saturn-bench/`.
 
 mod backfill;
 mod engine;

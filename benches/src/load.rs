@@ -1,5 +1,5 @@
-//! The load of real senders: many series of many hosts, one sample of each a request, scraped every 15
-//! seconds, with label sets like node_exporter's.
+//! Realistic remote-write load: many series from many hosts, scraped every 15 seconds, with one sample per
+//! series in each request and label sets like those of node_exporter.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,51 +12,51 @@ use saturn_proto::snappy;
 
 use crate::recording::read_recording;
 
-/// Tenant of everything that is sent to Saturn.
+/// Tenant for all data sent to Saturn.
 pub(crate) const TENANT: &str = "bench";
 
-/// Largest request of a recording, in bytes, decompressed.
+/// Maximum decompressed size of a recorded request, in bytes.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
 
 /// Time between two samples of a series.
 pub const SCRAPE_INTERVAL_MS: i64 = 15_000;
 
-/// Series of one host, which are sent together.
+/// Series per host. They are sent together.
 const SERIES_PER_HOST: usize = 500;
 
-/// Series of one metric of one host.
+/// Series per metric and host.
 const SERIES_PER_METRIC: usize = 10;
 
-/// How much there is to send.
+/// Size and time range of a generated load.
 #[derive(Debug, Clone, Copy)]
 pub struct LoadOptions {
-    /// Series in all.
+    /// Total number of series.
     pub series: usize,
-    /// Samples of each.
+    /// Samples per series.
     pub rounds: usize,
-    /// Series in one request, one sample each.
+    /// Series per request, with one sample each.
     pub series_per_request: usize,
-    /// Time of the last round, in milliseconds.
+    /// Timestamp of the last round, in milliseconds.
     pub end_ms: i64,
 }
 
-/// All requests of a run, compressed, in the order of their times.
+/// All requests of a run, compressed and in timestamp order.
 #[derive(Debug)]
 pub struct Load {
-    /// The bodies.
+    /// The request bodies.
     pub requests: Vec<Vec<u8>>,
-    /// Samples in all requests together, without stale markers.
+    /// Total number of samples, excluding stale markers.
     pub samples: u64,
-    /// The metrics' names, for queries that count.
+    /// Metric names, for the queries that count the stored samples.
     pub metrics: Vec<String>,
-    /// Time of the last sample.
+    /// Timestamp of the last sample.
     pub end_ms: i64,
-    /// Time from before the first sample to the last.
+    /// Length of the time range from just before the first sample to the last.
     pub span_ms: i64,
 }
 
 impl Load {
-    /// Makes and encodes everything. The same options give the same bytes.
+    /// Generates and encodes a load. The same options always produce the same bytes.
     pub fn encode(options: &LoadOptions) -> Self {
         let mut generator = Generator { state: 0x9e37_79b9_7f4a_7c15 };
         let mut sources: Vec<Source> =
@@ -85,7 +85,7 @@ impl Load {
         }
     }
 
-    /// The requests of a recording.
+    /// Reads a load from a recording.
     pub fn recorded(path: &Path) -> Result<Self> {
         let requests = read_recording(path)?;
         let (mut samples, mut metrics) = (0, BTreeSet::new());
@@ -109,7 +109,7 @@ impl Load {
         Ok(Self { requests, samples, metrics: metrics.into_iter().collect(), end_ms, span_ms })
     }
 
-    /// Bytes of all bodies.
+    /// Returns the total size of the request bodies, in bytes.
     pub fn bytes(&self) -> u64 {
         self.requests.iter().map(|body| body.len() as u64).sum()
     }
@@ -126,23 +126,23 @@ fn metric_name(index: usize) -> String {
     format!("node_bench_{index}_{}", kind[index % kind.len()])
 }
 
-/// How a series moves.
+/// The pattern of a series' values.
 #[derive(Debug, Clone, Copy)]
 enum Shape {
     /// Grows by a whole number, as byte and packet counters do.
     Counter,
     /// Grows by hundredths, as CPU seconds do.
     Seconds,
-    /// Wanders, as memory does.
+    /// Follows a random walk, as memory usage does.
     Gauge,
-    /// Stays, as most do.
+    /// Stays constant, as most series do.
     Constant,
 }
 
 /// A series and its latest value.
 #[derive(Debug)]
 struct Source {
-    /// As they are in a request.
+    /// Labels, encoded as in a request.
     labels: Vec<u8>,
     shape: Shape,
     value: f64,
@@ -182,7 +182,7 @@ impl Source {
     fn next_value(&mut self, generator: &mut Generator) -> f64 {
         self.value = match self.shape {
             Shape::Counter => self.value + generator.below(100_000) as f64,
-            // Kept in whole hundredths, as the kernel counts.
+            // Rounded to whole hundredths, the unit in which the kernel counts.
             Shape::Seconds => ((self.value * 100.0).round() + generator.below(1500) as f64) / 100.0,
             Shape::Gauge => (self.value + generator.below(2_000_000) as f64 - 1e6).max(0.0),
             Shape::Constant => self.value,
@@ -191,7 +191,7 @@ impl Source {
     }
 }
 
-/// xorshift64*: enough for values, and the same everywhere.
+/// The xorshift64* generator: good enough for sample values, and deterministic on all platforms.
 #[derive(Debug)]
 struct Generator {
     state: u64,

@@ -1,4 +1,5 @@
-//! The peers: Debian's single-node VictoriaMetrics and Prometheus, which take the same requests.
+//! Runs the peers that Saturn is compared with: Debian's single-node VictoriaMetrics and Prometheus. Both
+//! accept the same requests as Saturn.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,13 +12,13 @@ use tempfile::TempDir;
 
 use crate::usage::disk_bytes;
 
-/// How long a peer may take to start, its log replayed.
+/// Maximum startup time of a peer, including log replay.
 const START_LIMIT: Duration = Duration::from_secs(300);
 
-/// How long a peer may take to merge what it has.
+/// Maximum time for a peer's forced compaction.
 const MERGE_LIMIT: Duration = Duration::from_secs(300);
 
-/// Which peer.
+/// The kind of peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerKind {
     /// The server of the Debian package `victoria-metrics`.
@@ -26,7 +27,7 @@ pub enum PeerKind {
     Prometheus,
 }
 
-/// A peer and its data.
+/// A running peer and its data directory.
 #[derive(Debug)]
 pub struct Peer {
     kind: PeerKind,
@@ -36,10 +37,10 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Starts a peer with an empty folder.
+    /// Starts a peer with an empty data directory.
     pub async fn start(kind: PeerKind) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("saturn-bench-peer-").tempdir()?;
-        // Prometheus takes samples of several senders only in a window for what comes late.
+        // Prometheus accepts samples from concurrent clients only with an out-of-order window.
         let config =
             "global: {}\nrule_files: [rules.yml]\nstorage:\n  tsdb:\n    out_of_order_time_window: 1h\n";
         fs::write(folder.path().join("prometheus.yml"), config)?;
@@ -50,7 +51,7 @@ impl Peer {
         Ok(peer)
     }
 
-    /// What a table calls it.
+    /// Returns the name shown in result tables.
     pub fn name(&self) -> &'static str {
         match self.kind {
             PeerKind::VictoriaMetrics => "VictoriaMetrics",
@@ -58,17 +59,17 @@ impl Peer {
         }
     }
 
-    /// Where to write to and ask.
+    /// Returns the endpoint for writes and queries.
     pub fn endpoint(&self) -> Endpoint {
         Endpoint::plain(&format!("http://{}", self.address))
     }
 
-    /// Its process.
+    /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.process.pid()
     }
 
-    /// Has Prometheus evaluate these groups of rules from now on.
+    /// Loads these rule groups into Prometheus.
     pub async fn set_rules(&self, groups: &[String]) -> Result<()> {
         ensure!(self.kind == PeerKind::Prometheus, "{} evaluates no rules", self.name());
         let indented = groups.iter().map(|group| format!("- {}\n", group.trim_end().replace('\n', "\n  ")));
@@ -99,20 +100,21 @@ impl Peer {
         .await
     }
 
-    /// Ends it in good order and says what its data takes on disk.
+    /// Shuts the peer down cleanly and returns the disk usage of its data.
     pub async fn stop(mut self) -> Result<u64> {
         self.process.terminate().await?;
         disk_bytes(&self.data())
     }
 
-    /// Kills it, and starts it again on the same data; returns when it is ready.
+    /// Kills the peer, restarts it on the same data, and waits until it is ready.
     pub async fn kill_and_restart(&mut self) -> Result<()> {
         self.process.kill9()?;
         self.process = spawn(self.kind, self.folder.path(), &self.address)?;
         self.wait_ready().await
     }
 
-    /// What its data takes on disk with nothing left in memory or logs, and after it merged all it could.
+    /// Stops the peer. Returns the disk usage of its data after a full flush and, if the peer can be forced
+    /// to compact, after full compaction.
     pub async fn weigh(mut self) -> Result<(u64, Option<u64>)> {
         match self.kind {
             PeerKind::VictoriaMetrics => {
@@ -164,7 +166,7 @@ fn spawn(kind: PeerKind, folder: &Path, address: &str) -> Result<Process> {
                 format!("-httpListenAddr={address}"),
                 "-retentionPeriod=100y".to_owned(),
                 "-search.latencyOffset=0s".to_owned(),
-                // Timestamps of a recording are not touched; answers are not served from a cache of results.
+                // Leaves the timestamps of a recording unchanged, and disables the results cache.
                 "-search.disableCache".to_owned(),
             ],
         ),
@@ -182,7 +184,7 @@ fn spawn(kind: PeerKind, folder: &Path, address: &str) -> Result<Process> {
             ],
         ),
     };
-    // Another version than Debian's.
+    // The environment can select a version other than Debian's.
     let other = std::env::var("VICTORIA_METRICS").ok().filter(|_| kind == PeerKind::VictoriaMetrics);
     let mut command = Command::new(other.as_deref().unwrap_or(binary));
     Process::spawn(binary, command.args(args), &folder.join("log"))

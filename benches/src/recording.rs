@@ -1,8 +1,8 @@
-//! Real data: what a Prometheus server sends by remote-write while it scrapes a node_exporter, itself and
-//! three Saturn nodes that it also writes to.
+//! Records real data: the remote-write requests of a Prometheus server that scrapes a node_exporter, itself,
+//! and three Saturn nodes to which it also writes.
 //!
-//! A recording is a file of requests as they came, each behind its length (4 bytes, little-endian). It keeps
-//! the real timestamps, stale markers, label sets and request sizes.
+//! A recording is a file of unmodified requests, each prefixed with its length (4 bytes, little-endian). It
+//! preserves the real timestamps, stale markers, label sets and request sizes.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -18,13 +18,13 @@ use axum::http::StatusCode;
 use saturn_chaos_tests::{Cluster, ClusterOptions, NodeExporter, Prometheus, PrometheusOptions, Tolerance};
 use tokio::net::TcpListener;
 
-/// Largest request that is recorded, in bytes. Prometheus sends a few hundred samples at a time.
+/// Maximum size of a recorded request, in bytes. Prometheus sends a few hundred samples at a time.
 const REQUEST_BYTES_MAX: usize = 32 << 20;
 
 /// Tenant of the Saturn nodes that Prometheus writes to.
 const TENANT: &str = "recording";
 
-/// Records for `length` into `path`, with a scrape of each target every `interval`.
+/// Records into `path` for the duration `length`, scraping each target every `interval`.
 pub async fn record(path: &Path, length: Duration, interval: Duration) -> Result<()> {
     let file = File::create(path).with_context(|| path.display().to_string())?;
     let (url, receiver) = receive(file).await?;
@@ -34,7 +34,7 @@ pub async fn record(path: &Path, length: Duration, interval: Duration) -> Result
         ..ClusterOptions::default()
     })
     .await?;
-    // Nodes that share a busy machine for an hour may complain about a slow disk.
+    // Nodes that share a busy machine for an hour may log warnings about a slow disk.
     cluster.tolerate(Tolerance::Warnings);
     let folder = tempfile::tempdir()?;
     let exporter = NodeExporter::start(folder.path()).await?;
@@ -53,14 +53,14 @@ pub async fn record(path: &Path, length: Duration, interval: Duration) -> Result
     cluster.finish().await
 }
 
-/// The requests of a recording, still compressed, in the order in which they came.
+/// Returns the requests of a recording, still compressed, in order of arrival.
 pub fn read_recording(path: &Path) -> Result<Vec<Vec<u8>>> {
     let bytes = fs::read(path).with_context(|| path.display().to_string())?;
     let mut requests = Vec::new();
     let mut rest = bytes.as_slice();
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let length = u32::from_le_bytes(*length) as usize;
-        // The recorder may have been stopped in the middle of one.
+        // The recorder may have been stopped in the middle of a request.
         let Some((request, after)) = after.split_at_checked(length) else { break };
         requests.push(request.to_vec());
         rest = after;
@@ -69,7 +69,8 @@ pub fn read_recording(path: &Path) -> Result<Vec<Vec<u8>>> {
     Ok(requests)
 }
 
-/// Takes remote-write requests and appends them to `file`. Returns the URL to write to, and what ends it.
+/// Starts a server that appends remote-write requests to `file`. Returns its write URL and the task handle
+/// for stopping it.
 async fn receive(file: File) -> Result<(String, tokio::task::JoinHandle<()>)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}/write", listener.local_addr()?);
@@ -78,7 +79,7 @@ async fn receive(file: File) -> Result<(String, tokio::task::JoinHandle<()>)> {
         .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
         .with_state(Arc::new(Mutex::new(file)));
     let task = tokio::spawn(async move {
-        // It ends when it is aborted.
+        // The server runs until the task is aborted.
         let _ = axum::serve(listener, router).await;
     });
     Ok((url, task))
@@ -89,7 +90,7 @@ async fn append(State(file): State<Arc<Mutex<File>>>, body: Bytes) -> StatusCode
     let length = u32::try_from(body.len()).expect("bodies are limited");
     match file.write_all(&length.to_le_bytes()).and_then(|()| file.write_all(&body)) {
         Ok(()) => StatusCode::NO_CONTENT,
-        // Prometheus sends it again.
+        // Prometheus retries the request.
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }

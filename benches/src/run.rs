@@ -1,4 +1,5 @@
-//! One run: send, take the CPU time, count what is there, stop, weigh.
+//! One ingestion run: sends a load, measures CPU time, verifies the sample count, stops the system and
+//! measures its disk usage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +10,10 @@ use saturn_chaos_tests::{Endpoint, eventually};
 use crate::usage::ended_children_cpu_seconds;
 use crate::{Figures, Load, Subject, send_all};
 
-/// How long acked samples may take to be found.
+/// Maximum time for acknowledged samples to become visible to queries.
 const FOUND_LIMIT: Duration = Duration::from_secs(30);
 
-/// Measures a subject that was started for this and holds nothing yet; it is stopped afterwards.
+/// Measures ingestion into a freshly started, empty system, and stops the system afterwards.
 pub async fn measure(subject: Subject, load: &Arc<Load>, senders: usize) -> Result<Figures> {
     let name = subject.name();
     let copies = subject.copies();
@@ -35,7 +36,8 @@ pub async fn measure(subject: Subject, load: &Arc<Load>, senders: usize) -> Resu
     })
 }
 
-/// Every sample is there, asked through the last node. A peer may show samples a while after it took them.
+/// Checks through the last node that every sample is stored. Retries, because a peer may make samples visible
+/// only some time after accepting them.
 pub async fn check_count(subject: &Subject, load: &Load) -> Result<()> {
     let endpoint = subject.endpoints().pop().context("a subject has an endpoint")?;
     eventually("all samples are found", FOUND_LIMIT, async || {
@@ -46,9 +48,10 @@ pub async fn check_count(subject: &Subject, load: &Load) -> Result<()> {
     .await
 }
 
-/// How many samples there are, metric by metric, so that no query is large.
+/// Counts the stored samples, one metric at a time to keep the queries small.
 async fn count(endpoint: &Endpoint, load: &Load) -> Result<u64> {
-    // One second more, because the window is open on one side; less than a scrape before the first.
+    // Add one second because the range is left-open. This reaches less than one scrape interval before the
+    // first sample.
     let range_seconds = load.span_ms / 1000 + 1;
     let mut found = 0;
     for metric in &load.metrics {

@@ -1,5 +1,5 @@
-//! Reading from the storage engine alone: columns of everything, and aggregations of rates, computed at the data and
-//! from columns.
+//! Read benchmark of the storage engine alone: a full scan into columns, and aggregations of rates with and
+//! without aggregation pushdown.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -25,48 +25,48 @@ use crate::usage::thread_cpu_seconds;
 
 /// Scrape targets.
 const TARGETS: u32 = 200;
-/// Series of the counter that is asked for, and of all others, of one target.
+/// Series per target of the queried counter, and of all other metrics.
 const COUNTERS: u32 = 50;
 const OTHERS: u32 = 50;
-/// Samples of each series: an hour, and what windows of 5 minutes see before it.
+/// Samples per series: one hour, plus the lookback of 5-minute windows.
 const ROUNDS: i64 = 280;
-/// Rounds of one append.
+/// Rounds per append.
 const ROUNDS_PER_APPEND: i64 = 40;
-/// A window of 2 h begins here.
+/// The start of a 2-hour window.
 const START: i64 = 1_699_999_200_000;
-/// How often each figure is taken; the best one counts.
+/// Number of attempts per measurement. The best one is reported.
 const TRIES: usize = 5;
-/// CPU time of one try at least, in seconds: the kernel counts it in ticks.
+/// Minimum CPU time of one attempt, in seconds, because the kernel accounts CPU time in ticks.
 const TRY_SECONDS: f64 = 0.2;
 
 const LIMITS: ReadLimits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
 
-/// What reading cost, in one state of the data.
+/// Read cost for one state of the data.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ScanFigures {
-    /// Where the samples were.
+    /// State of the data: in memory, flushed or compacted.
     pub state: &'static str,
-    /// Samples per second of one core, all series as columns.
+    /// Samples per second on one core, when reading all series as columns.
     pub samples_per_second: f64,
-    /// The rate of an hour, at one step.
+    /// A one-hour rate, evaluated at a single step.
     pub one_step: AggregateFigures,
-    /// Rates of 5 minutes, a step each minute of an hour.
+    /// Five-minute rates, evaluated every minute for an hour.
     pub sixty_steps: AggregateFigures,
 }
 
-/// Seconds of one core for an aggregation of 10,000 series.
+/// CPU time of one core for an aggregation of 10,000 series, in seconds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct AggregateFigures {
-    /// Series by series, at the engine.
+    /// With pushdown: aggregated series by series while reading from the engine.
     pub at_data: f64,
-    /// All series as columns, then the evaluator.
+    /// Without pushdown: all series are read as columns and then passed to the evaluator.
     pub evaluated: f64,
 }
 
-/// Fills an engine in `folder`, and reads it in memory, flushed, and merged.
+/// Fills an engine in `dir`, and measures reads with the data in memory, flushed and compacted.
 ///
 /// # Errors
-/// If the engine fails.
+/// Fails if the engine fails.
 pub async fn measure_scan(folder: &Path) -> Result<Vec<ScanFigures>> {
     let mut options = EngineOptions::new(folder);
     options.flush_interval = Duration::from_secs(24 * 3600);
@@ -108,7 +108,8 @@ fn labels_of_target(target: u32) -> impl Iterator<Item = Labels> {
     })
 }
 
-/// What all targets give in some rounds, from `first` on: each has its own offset, and is late now and then.
+/// Builds the batches of all targets for the rounds starting at `first`. Each target has its own scrape
+/// offset and is occasionally late.
 fn batches(series: &[(Labels, Fingerprint)], first: i64) -> Result<Vec<Arc<ShardBatch>>> {
     let tenant = TenantId::new(TENANT)?;
     let mut batches: Vec<ShardBatch> =
@@ -165,7 +166,7 @@ fn measure(engine: &Engine, state: &'static str) -> Result<ScanFigures> {
     Ok(ScanFigures { state, samples_per_second: samples as f64 / scan, one_step, sixty_steps })
 }
 
-/// Both ways of one query, whose answers must be the same.
+/// Measures one query with and without pushdown, and checks that the results are equal.
 fn aggregate(engine: &Engine, query: &str, params: &EvalParams) -> Result<AggregateFigures> {
     let expr = parse(query)?;
     let Some(DataRequest::Aggregate(plan)) = data_requests(&expr, params).pop() else {
@@ -205,7 +206,7 @@ fn aggregate(engine: &Engine, query: &str, params: &EvalParams) -> Result<Aggreg
     Ok(AggregateFigures { at_data, evaluated })
 }
 
-/// Series and values to 12 digits: sums in another order.
+/// Formats series and values to 12 digits, because the two methods sum in a different order.
 fn rounded(value: &Value) -> Vec<String> {
     let digits = |value: &f64| format!("{value:.11e}");
     match value {
@@ -229,7 +230,7 @@ fn selected(request: &SelectorRequest) -> Result<Selection> {
     Ok(Selection { tenant: TenantId::new(TENANT)?, matchers, start, end, windows: None })
 }
 
-/// What was read for one selector, in one of both ways.
+/// Prefetched data of one selector: either partial aggregates or series.
 struct Fetched {
     groups: Option<Arc<PartialGroups>>,
     series: Arc<[SeriesColumns]>,
@@ -245,7 +246,7 @@ impl Source for Fetched {
     }
 }
 
-/// Seconds of this thread's CPU time that `work` takes, at best.
+/// Returns the lowest CPU time of this thread for one run of `work`, in seconds.
 pub(crate) fn best_of(mut work: impl FnMut() -> Result<()>) -> Result<f64> {
     let mut best = f64::MAX;
     for _ in 0..TRIES {

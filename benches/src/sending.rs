@@ -1,4 +1,5 @@
-//! Sends a load as fast as it is taken: a fixed number of senders, each with one request under way.
+//! Load client: sends a load as fast as the server accepts it, using a fixed number of clients with one
+//! request in flight each.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,32 +10,32 @@ use saturn_chaos_tests::Endpoint;
 
 use crate::Load;
 
-/// How often a request that is told to come back later comes back.
+/// Maximum number of attempts for a request that is answered with 503.
 const TRIES_MAX: usize = 50;
 
-/// How long it then waits.
+/// Delay between attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// What sending took.
+/// Client-side statistics of sending a load.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sent {
-    /// From the first request to the last answer.
+    /// Time from the first request to the last response.
     pub elapsed: Duration,
-    /// Times from request to answer, sorted.
+    /// Request latencies, sorted.
     pub latencies: Vec<Duration>,
-    /// Answers that asked to come back later.
+    /// Number of retries after a 503 response.
     pub retries: usize,
 }
 
 impl Sent {
-    /// The latency that this share of requests, in percent, stayed within.
+    /// Returns the given percentile of the latencies.
     pub fn latency_percentile(&self, percent: usize) -> Duration {
         let index = (self.latencies.len() * percent).div_ceil(100).saturating_sub(1);
         self.latencies.get(index).copied().unwrap_or_default()
     }
 }
 
-/// Sends every request of `load`, in turn to each endpoint; fails if one is refused.
+/// Sends every request of `load`, spreading the clients over the endpoints. Fails if a request is rejected.
 pub async fn send_all(load: &Arc<Load>, endpoints: &[Endpoint], senders: usize) -> Result<Sent> {
     let next = Arc::new(AtomicUsize::new(0));
     let started = Instant::now();
@@ -69,7 +70,7 @@ async fn send_some(
             tries += 1;
             match reply.status {
                 200..=299 => break,
-                // Not 429: then a limit would be measured.
+                // 429 is not retried, because the benchmark would then measure a rate limit.
                 503 if tries < TRIES_MAX => {
                     retries += 1;
                     tokio::time::sleep(RETRY_PAUSE).await;

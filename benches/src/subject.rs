@@ -1,4 +1,4 @@
-//! What is measured: processes that take remote-write, and the folders that they write to.
+//! The system under test: processes that accept remote-write, and their data directories.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +10,12 @@ use crate::load::TENANT;
 use crate::peer::{Peer, PeerKind};
 use crate::usage::{disk_bytes, process_cpu_seconds, written_bytes};
 
-/// Saturn or a peer, running.
+/// A running Saturn cluster or peer.
 #[derive(Debug)]
 pub enum Subject {
-    /// A cluster of Saturn nodes, with as many copies of each sample as there are nodes, three at most.
+    /// A Saturn cluster whose replication factor is the number of nodes, up to three.
     Saturn(Cluster),
-    /// A single-node server of somebody else.
+    /// A third-party single-node server.
     Peer(Peer),
 }
 
@@ -25,7 +25,7 @@ impl Subject {
         Self::start(ClusterOptions { nodes, with_default_shards: true, ..ClusterOptions::default() }).await
     }
 
-    /// Starts one node of Saturn with further flags.
+    /// Starts one Saturn node with additional flags.
     pub async fn saturn_with(args: &[&str]) -> Result<Self> {
         let extra_args = args.iter().map(|arg| (*arg).to_owned()).collect();
         Self::start(ClusterOptions {
@@ -39,9 +39,9 @@ impl Subject {
 
     async fn start(options: ClusterOptions) -> Result<Self> {
         let mut cluster = Cluster::start_with(options).await?;
-        // Under full load a node may complain about its disk.
+        // Under full load a node may log warnings about its disk.
         cluster.tolerate(Tolerance::Warnings);
-        // A node is faster than a tenant may write by default.
+        // A node can ingest faster than the default tenant rate limit allows.
         cluster.saturnctl(0, &["tenant", "set", "--all", "write_rate_max=unlimited"])?;
         Ok(Self::Saturn(cluster))
     }
@@ -51,7 +51,7 @@ impl Subject {
         Ok(Self::Peer(Peer::start(kind).await?))
     }
 
-    /// What a table calls it.
+    /// Returns the name shown in result tables.
     pub fn name(&self) -> String {
         match self {
             Self::Saturn(cluster) => match cluster.size() {
@@ -62,7 +62,7 @@ impl Subject {
         }
     }
 
-    /// Copies of each sample.
+    /// Returns the number of copies stored of each sample.
     pub fn copies(&self) -> u64 {
         match self {
             Self::Saturn(cluster) => cluster.size().min(3) as u64,
@@ -70,7 +70,7 @@ impl Subject {
         }
     }
 
-    /// Where to write to and ask, one for each node.
+    /// Returns one endpoint per node, for writes and queries.
     pub fn endpoints(&self) -> Vec<Endpoint> {
         match self {
             Self::Saturn(cluster) => {
@@ -80,7 +80,7 @@ impl Subject {
         }
     }
 
-    /// Evaluates these groups of rules from now on.
+    /// Loads these rule groups for evaluation.
     pub async fn set_rules(&self, groups: &[String]) -> Result<()> {
         let cluster = match self {
             Self::Saturn(cluster) => cluster,
@@ -95,7 +95,8 @@ impl Subject {
         Ok(())
     }
 
-    /// Has the replicas of a cluster read what they hold and keep hashes of it, as they do every quarter of an hour to compare it.
+    /// Makes the replicas of a cluster compute and cache the hashes of their data, as they do every 15
+    /// minutes for replica comparison.
     pub fn compare_replicas(&self) -> Result<()> {
         let Self::Saturn(cluster) = self else { return Ok(()) };
         (0..cluster.size())
@@ -107,12 +108,12 @@ impl Subject {
         self.pids()?.iter().map(|pid| process_cpu_seconds(&pid.to_string())).sum()
     }
 
-    /// Memory of all processes, in bytes.
+    /// Resident memory of all processes, in bytes.
     pub fn resident_bytes(&self) -> Result<u64> {
         self.pids()?.iter().map(|pid| resident_bytes(*pid)).sum()
     }
 
-    /// What all processes have written to disks so far, in bytes.
+    /// Bytes that all processes have written to disk so far.
     pub fn written_bytes(&self) -> Result<u64> {
         self.pids()?.iter().map(|pid| written_bytes(&pid.to_string())).sum()
     }
@@ -124,7 +125,7 @@ impl Subject {
         }
     }
 
-    /// Kills every process and starts it again; says how long it took until all were ready.
+    /// Kills and restarts every process. Returns the time until all were ready.
     pub async fn kill_and_restart(&mut self) -> Result<Duration> {
         let started = Instant::now();
         match self {
@@ -137,7 +138,7 @@ impl Subject {
         Ok(started.elapsed())
     }
 
-    /// Ends all processes in good order and says how many bytes their data takes on disk.
+    /// Shuts all processes down cleanly and returns the disk usage of their data, in bytes.
     pub async fn stop(self) -> Result<u64> {
         match self {
             Self::Saturn(mut cluster) => {
@@ -149,8 +150,8 @@ impl Subject {
         }
     }
 
-    /// Ends it, and says what its data takes on disk: with nothing left in memory or in logs, and after all
-    /// merges, where it can be asked for them.
+    /// Stops the system. Returns the disk usage of its data after a full flush and, if the system can be
+    /// forced to compact, after full compaction.
     pub async fn weigh(self) -> Result<(u64, Option<u64>)> {
         match self {
             Self::Saturn(mut cluster) => {

@@ -1,4 +1,4 @@
-//! What processes used, as `/proc` tells it, and what folders take.
+//! Resource usage measurements: CPU time and I/O of processes from `/proc`, and disk usage of directories.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// Bytes of a block in `st_blocks`, whatever the file system's own.
+/// Size of the unit of `st_blocks`, regardless of the file system's block size.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-/// Clock ticks in a second in `/proc`, on every Linux.
+/// Clock ticks per second in `/proc`, the same on every Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// User and system CPU time of a process, in seconds. `self` is this one.
+/// User and system CPU time of a process, in seconds. Pass `self` for the current process.
 pub fn process_cpu_seconds(pid: &str) -> Result<f64> {
     cpu_seconds(pid, 14)
 }
@@ -25,7 +25,7 @@ pub(crate) fn thread_cpu_seconds() -> Result<f64> {
     Ok(nanoseconds / 1e9)
 }
 
-/// User and system CPU time of all children of this process that have ended.
+/// User and system CPU time of all terminated child processes.
 pub(crate) fn ended_children_cpu_seconds() -> Result<f64> {
     cpu_seconds("self", 16)
 }
@@ -37,15 +37,15 @@ fn cpu_seconds(pid: &str, field: usize) -> Result<f64> {
     Ok((user + system) / TICKS_PER_SECOND)
 }
 
-/// The field with this number, counted from 1 as in proc(5), and the next. The second field is a name in
-/// brackets that may hold anything.
+/// Returns field `number` (counted from 1, as in proc(5)) and the field after it. The second field is a name
+/// in parentheses that may contain any character.
 fn stat_fields(stat: &str, number: usize) -> Option<(f64, f64)> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(number - 3);
     Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
 }
 
-/// Bytes that a process has caused to be written to disks, so far. `self` is this one.
+/// Bytes that a process has caused to be written to disk so far. Pass `self` for the current process.
 pub(crate) fn written_bytes(pid: &str) -> Result<u64> {
     let path = format!("/proc/{pid}/io");
     let text = fs::read_to_string(&path).with_context(|| path.clone())?;
@@ -53,8 +53,8 @@ pub(crate) fn written_bytes(pid: &str) -> Result<u64> {
     Ok(field.trim().parse()?)
 }
 
-/// What a folder takes on disk. Space that is reserved beyond the end of a file does not count: it is the same at any size of
-/// the data, and would hide the rest in a short run.
+/// Returns the disk usage of a directory. Space preallocated beyond the end of a file is excluded: it does
+/// not depend on the amount of data and would dominate a short run.
 pub(crate) fn disk_bytes(folder: &Path) -> Result<u64> {
     let mut bytes = 0;
     let mut folders: Vec<PathBuf> = vec![folder.to_owned()];

@@ -1,7 +1,8 @@
-//! What `saturn-agent` costs beside vmagent and node_exporter, at the same time: first for this host, then for many targets.
+//! `agent` benchmark: resource usage of `saturn-agent` compared with vmagent and node_exporter running at the
+//! same time, first for host metrics, then for many scrape targets.
 //!
-//! All send to a receiver that only counts. CPU is that of all threads from the second minute on; memory is the highest resident size since
-//! the start. Ends with an error if the agent misses its aim.
+//! All agents send to a receiver that only counts. CPU time covers all threads from the second minute on;
+//! memory is the peak resident size since startup. The command fails if the agent misses its goal.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::Write as _;
@@ -29,10 +30,10 @@ use saturn_proto::snappy;
 use serde_json::{Value, json};
 
 const WARM_UP_SECONDS: u64 = 60;
-/// What an exporter says about its own process.
+/// Prefixes of the metrics that an exporter reports about its own process.
 const OF_EXPORTERS: [&str; 5] = ["go_", "process_", "promhttp_", "scrape_", "node_exporter_"];
 
-/// What node_exporter says of an interface that does not know its speed. The agent sends no such sample.
+/// The speed that node_exporter reports for an interface of unknown speed. The agent omits such samples.
 const UNKNOWN_SPEED: f64 = -125_000.0;
 
 #[derive(Args)]
@@ -57,7 +58,7 @@ struct Received {
 
 #[derive(Default)]
 struct Receiver {
-    /// By sender.
+    /// Statistics by client name.
     received: Mutex<HashMap<String, Received>>,
     dictionaries: Mutex<HashMap<u128, Arc<Dictionary>>>,
 }
@@ -118,7 +119,7 @@ async fn serve(routes: Router) -> Result<String> {
     Ok(address)
 }
 
-/// Unlike the ticks of `stat`, this is exact.
+/// Returns the CPU time of all threads of a process. Unlike the ticks in `stat`, `schedstat` is exact.
 fn cpu_seconds(pid: u32) -> Result<f64> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
     let each = threads.filter_map(|thread| {
@@ -127,7 +128,8 @@ fn cpu_seconds(pid: u32) -> Result<f64> {
     Ok(each.sum::<f64>() / 1e9)
 }
 
-/// What the kernel cannot take back: resident memory without the pages of program files.
+/// Returns the anonymous resident memory of a process. Unlike the pages of program files, the kernel cannot
+/// reclaim it.
 fn anonymous_bytes(pid: u32) -> Result<f64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let kib = status
@@ -170,7 +172,8 @@ impl Bench {
         )
     }
 
-    /// Prints what each sender costs with its processes. Returns the costs of the first, which is the peer, and of the second.
+    /// Prints the resource usage of each client's processes. Returns the usage of the first client (the peer)
+    /// and of the second.
     async fn compare(&self, senders: &[(&str, Vec<u32>)], seconds: u64) -> Result<[Cost; 2]> {
         let mut costs: Vec<_> = senders.iter().map(|_| Cost::default()).collect();
         let mut ticks = tokio::time::interval(Duration::from_secs(1));
@@ -213,7 +216,7 @@ impl Bench {
         costs.try_into().ok().context("there are two senders")
     }
 
-    /// Whether the aim is met.
+    /// Runs the host metrics comparison. Returns whether the agent meets its goal.
     async fn host(&self, seconds: u64) -> Result<bool> {
         const PEER: &str = "vmagent and node_exporter";
         println!("\nThis host every 15 s, for {seconds} s:\n");
@@ -234,7 +237,8 @@ impl Bench {
             ),
         ] {
             settings["endpoints"] = settings.get("endpoints").cloned().unwrap_or(json!([self.url(name)]));
-            // Each has its own second: one must not warm the caches for the next.
+            // Distinct instance names give each agent its own collection offset, so that one does not warm
+            // the caches for the next.
             (settings["host"], settings["instance"]) =
                 (json!({"profile": "full"}), json!(format!("host-{}", agents.len())));
             let mut agent = Agent::start(json!({"agent": settings}))?;
@@ -297,7 +301,8 @@ impl Bench {
     }
 }
 
-/// The page as that of another host: it has its own names and addresses, and all values above 1 differ.
+/// Returns the gzipped exposition, modified to look like that of another host: names, addresses and all
+/// values above 1 differ.
 fn packed_page(page: &str, number: usize) -> Result<Bytes> {
     let mut text = String::new();
     for line in page

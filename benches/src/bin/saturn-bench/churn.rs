@@ -1,7 +1,8 @@
-//! `churn`: series that come and go for a long time, as pods do, and what that costs in memory. Run it by `make churn`.
+//! `churn` benchmark: memory usage under long-running series churn, as caused by pods. Run it with
+//! `make churn`.
 //!
-//! New series come at a steady rate and live for two minutes. Once as many leave memory as come, it must not grow any more:
-//! the command fails if it does.
+//! New series are created at a steady rate and live for two minutes. Once series are evicted from memory as
+//! fast as they are created, memory must stop growing; otherwise the command fails.
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -14,10 +15,10 @@ use saturn_chaos_tests::{Endpoint, now_ms};
 const INTERVAL: u64 = 15;
 /// Series of one pod.
 const SERIES_PER_POD: u64 = 100;
-/// What the report compares with each other: the medians of so many minutes, which hold two flushes. A minute that falls
-/// into a flush counts no more than any other.
+/// Length of the periods whose median memory usage is compared, in minutes. A period contains two flushes,
+/// and with the median a minute that falls into a flush weighs no more than any other.
 const SPAN_MINUTES: usize = 10;
-/// What is read every minute.
+/// Gauges that are read every minute.
 const GAUGES: [&str; 5] = [
     "process_resident_memory_bytes",
     "saturn_allocator_allocated_bytes",
@@ -91,7 +92,8 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     Ok(())
 }
 
-/// The samples of one second: of a part of the pods, each of which has its turn every interval.
+/// Builds the write request for one second. It covers a subset of the pods, such that each pod is written
+/// once per interval.
 fn round(options: &Options, second: u64) -> Vec<u8> {
     let pods_per_second = (options.new_series / SERIES_PER_POD).max(1);
     let mut request = Vec::new();

@@ -1,7 +1,9 @@
-//! `credentials`: the CPU time that a node needs to know who writes, beside that of the write.
+//! `credentials` benchmark: CPU time that a node spends on authenticating a write, compared with the write
+//! itself.
 //!
-//! Run it by `make bench-credentials`. The writes that show a credential are empty, so that nothing else differs. The
-//! credentials take turns, so that whatever else the machine does meets all of them.
+//! Run it with `make bench-credentials`. The authenticated writes are empty, so that only authentication
+//! differs. The credential types are measured in alternation, so that background load affects all of them
+//! equally.
 
 use std::fs;
 use std::sync::Arc;
@@ -36,12 +38,12 @@ pub(crate) struct Options {
     samples: usize,
 }
 
-/// A node, and what its callers show.
+/// A node and the credential that is presented to it.
 struct Caller<'a> {
     name: &'static str,
     node: &'a Cluster,
     authorization: Option<String>,
-    /// Microseconds of a request, in each turn.
+    /// CPU time per request in each round, in microseconds.
     costs: Vec<f64>,
 }
 
@@ -63,7 +65,7 @@ impl Caller<'_> {
     }
 }
 
-/// A token that is valid for an hour, and the public key that proves it.
+/// Returns a token that is valid for an hour, and the public key that verifies it.
 fn token() -> Result<(String, String)> {
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let until = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)? + Duration::from_secs(3600);
@@ -74,7 +76,7 @@ fn token() -> Result<(String, String)> {
     Ok((jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &key)?, pair.public_key_pem()))
 }
 
-/// Microseconds of a write with this many samples.
+/// Returns the CPU time of a write with `samples` samples, in microseconds.
 async fn write_cost(samples: usize) -> Result<f64> {
     let subject = Subject::saturn(1).await?;
     let options = LoadOptions { series: 50_000, rounds: 40, series_per_request: samples, end_ms: now_ms() };

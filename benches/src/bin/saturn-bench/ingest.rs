@@ -1,8 +1,9 @@
-//! `ingest`: samples per second, CPU-seconds per million samples and bytes per sample of one Saturn node and
-//! of three, and of a peer under the same load.
+//! `ingest` benchmark: samples per second, CPU seconds per million samples and bytes per sample, for one and
+//! three Saturn nodes and for peers under the same load.
 //!
-//! Run it by `make bench-ingest`. It starts the binaries of `SATURN_BIN_DIR`, which should be release builds,
-//! and prints the table for `docs/benchmarks.md`. The sender is not measured, but it shares the machine.
+//! Run it with `make bench-ingest`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
+//! builds, and prints the table for `docs/benchmarks.md`. The load generator is not measured, but it shares
+//! the machine.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! `saturn-bench`: all benchmarks in one program, which links faster than one program each. `make help` lists their targets.
+//! `saturn-bench`: all benchmarks as subcommands of one binary, which links faster than one binary each.
+//! `make help` lists the corresponding make targets.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
 

@@ -1,10 +1,12 @@
-//! How fast expressions are evaluated over columns in memory: samples that are read per second, on one core.
-//! Beside it the time that Debian's Prometheus needs for the same queries over the same data, by its own
-//! account (`evalTotalTime` of `stats=all`).
+//! `promql` benchmark: PromQL evaluation speed over in-memory columns, in samples read per second on one
+//! core.
 //!
-//! `make bench-promql`. The data is 1,000 series of an hour, a sample
-//! each 15 s, with steps of 30 s. A sample counts once, however many windows it is in. Prometheus reads its
-//! head and decodes chunks while it evaluates; Saturn's evaluator is given columns.
+//! For comparison, it shows the time that Debian's Prometheus reports for the same queries over the same data
+//! (`evalTotalTime` with `stats=all`).
+//!
+//! Run it with `make bench-promql`. The data is 1,000 series over one hour, with a sample every 15 s; the
+//! query step is 30 s. A sample counts once, regardless of how many windows contain it. Prometheus reads its
+//! head and decodes chunks during evaluation, whereas Saturn's evaluator is given decoded columns.
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,10 +23,10 @@ const HOUR_MS: i64 = 3_600_000;
 const INTERVAL_MS: i64 = 15_000;
 const STEP_MS: i64 = 30_000;
 const START_MS: i64 = 300_000;
-/// How long a query is evaluated again and again.
+/// How long each query is evaluated repeatedly.
 const RUN: Duration = Duration::from_secs(2);
 
-/// How often a query is evaluated at least; the median counts.
+/// Minimum number of evaluations per query. The median is reported.
 const RUNS_MIN: usize = 3;
 
 /// Series in one request to Prometheus.
@@ -45,7 +47,7 @@ const QUERIES: [&str; 9] = [
     "histogram_quantile(0.9, sum(rate(histograms[5m])))",
 ];
 
-/// The same series for every selector with the same name.
+/// In-memory query source that selects series by metric name only.
 struct Memory {
     counters: Arc<[SeriesColumns]>,
     buckets: Arc<[SeriesColumns]>,
@@ -65,7 +67,7 @@ impl Source for Memory {
     }
 }
 
-/// Sample times from 5 minutes before the first step to the last.
+/// Returns the sample timestamps, from 5 minutes before the first step to the last step.
 fn times() -> Vec<i64> {
     (0..=(HOUR_MS + START_MS) / INTERVAL_MS).map(|i| i * INTERVAL_MS).collect()
 }
@@ -92,7 +94,8 @@ fn memory() -> Memory {
     let histograms = (0..1000).map(|pod| {
         let mut one = series("histograms", pod, None, 0.0);
         for (i, time) in std::mem::take(&mut one.timestamps).into_iter().enumerate() {
-            // From 1: Prometheus 2.42 takes a histogram of floats without observations for one of integers.
+            // Counts start at 1, because Prometheus 2.42 mistakes a float histogram without observations for
+            // an integer histogram.
             let each = (i + 1) as f64;
             let count = each * 20.0;
             let histogram = Histogram {
@@ -147,7 +150,8 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     }
     let peer = Peer::start(PeerKind::Prometheus).await?;
     let endpoint = peer.endpoint();
-    // In the order of time: Prometheus's head takes nothing that is much older than its newest.
+    // Write in timestamp order, because Prometheus's head rejects samples that are much older than its newest
+    // one.
     for from in (0..times().len()).step_by(SAMPLES_PER_REQUEST) {
         for series in [&memory.counters, &memory.buckets, &memory.histograms, &memory.one] {
             fill(&endpoint, series, from).await?;
@@ -171,12 +175,12 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Samples of all series in a second.
+/// Formats the throughput, in samples per second over all series.
 fn rate(seconds: f64) -> String {
     format!("{:.1} M/s", 1000.0 * times().len() as f64 / seconds / 1e6)
 }
 
-/// The median time of an evaluation in seconds, and how many series the answer has.
+/// Returns the median evaluation time in seconds, and the number of series in the result.
 fn time_saturn(query: &str, params: &EvalParams, memory: &Memory) -> Result<(f64, usize)> {
     let expr = parse(query)?;
     let (begin, mut runs, mut series) = (Instant::now(), Vec::new(), 0);
@@ -190,7 +194,7 @@ fn time_saturn(query: &str, params: &EvalParams, memory: &Memory) -> Result<(f64
     Ok((median(runs), series))
 }
 
-/// The median time of an evaluation in seconds, by Prometheus's account.
+/// Returns the median evaluation time in seconds, as reported by Prometheus.
 async fn time_prometheus(query: &str, endpoint: &Endpoint, series: usize) -> Result<f64> {
     let (start, end) = ((START_MS / 1000).to_string(), ((START_MS + HOUR_MS) / 1000).to_string());
     let step = (STEP_MS / 1000).to_string();
@@ -206,7 +210,7 @@ async fn time_prometheus(query: &str, endpoint: &Endpoint, series: usize) -> Res
     Ok(median(runs))
 }
 
-/// Writes a part of the samples of series to Prometheus.
+/// Writes up to [`SAMPLES_PER_REQUEST`] samples of each series to Prometheus, starting at index `from`.
 async fn fill(endpoint: &Endpoint, series: &[SeriesColumns], from: usize) -> Result<()> {
     for chunk in series.chunks(SERIES_PER_REQUEST) {
         let mut request = Vec::new();
@@ -228,7 +232,7 @@ async fn fill(endpoint: &Endpoint, series: &[SeriesColumns], from: usize) -> Res
     Ok(())
 }
 
-/// A `prometheus.Histogram` of floats without zero and negative buckets.
+/// Encodes a float `prometheus.Histogram` without zero and negative buckets.
 fn encode_histogram(histogram: &Histogram, time_ms: i64) -> Vec<u8> {
     let mut message = Vec::new();
     let mut put_double = |field: u8, value: f64| {

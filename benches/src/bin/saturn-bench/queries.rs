@@ -1,8 +1,8 @@
-//! `queries`: how long people wait for dashboards and listings, and what CPU time an answer takes: of one Saturn node and of
-//! three, and of peers with the same data.
+//! `queries` benchmark: latency and CPU time of dashboard queries and of label and series listings, for one
+//! and three Saturn nodes and for peers with the same data.
 //!
-//! Run it by `make bench-queries`. It starts the binaries of `SATURN_BIN_DIR`, which should be release builds, and prints the
-//! table for `docs/benchmarks.md`.
+//! Run it with `make bench-queries`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
+//! builds, and prints the table for `docs/benchmarks.md`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,13 +15,13 @@ use saturn_benches::{
 use saturn_chaos_tests::{Endpoint, now_ms};
 use serde_json::Value;
 
-/// Samples that are sent at a time.
+/// Number of samples generated and sent per load.
 const SAMPLES_PER_LOAD: usize = 4_000_000;
-/// Steps of a range query, as many as a small panel has.
+/// Number of steps of a range query, as in a small panel.
 const STEPS: i64 = 120;
-/// VictoriaMetrics keeps what is new in memory for so long.
+/// How long VictoriaMetrics keeps new samples only in memory.
 const WRITTEN_AFTER: Duration = Duration::from_secs(10);
-/// How far the number of items in the answers may differ, as a share.
+/// Maximum relative difference between the item counts of the results.
 const DIFFERENCE_MAX: f64 = 0.02;
 
 #[derive(Debug, Args)]
@@ -52,14 +52,15 @@ enum Peer {
     Prometheus,
 }
 
-/// What is asked.
+/// A benchmarked query.
 #[derive(Clone, Copy)]
 enum Ask {
-    /// Over the whole time. `$w` is the window that Grafana takes for `$__rate_interval`.
+    /// Range query over the whole time range. `$w` stands for the window that Grafana uses for
+    /// `$__rate_interval`.
     Range(&'static str),
-    /// At the end.
+    /// Instant query at the end of the time range.
     Instant(&'static str),
-    /// A list, with parameters besides the time.
+    /// Listing request: the path, and its parameters other than the time range.
     List(&'static str, &'static [(&'static str, &'static str)]),
 }
 
@@ -91,14 +92,14 @@ const QUERIES: [(&str, Ask); 10] = [
     ),
 ];
 
-/// When the samples are.
+/// Time range of the samples.
 #[derive(Clone, Copy)]
 struct Span {
     start_ms: i64,
     end_ms: i64,
 }
 
-/// What came out for one query.
+/// Measurements of one query.
 struct Figure {
     cold: Duration,
     warm: Duration,
@@ -135,7 +136,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     compare(&columns)
 }
 
-/// Fills a subject, starts it again, and asks it everything.
+/// Fills a system with data, restarts it, and measures all queries.
 async fn measure(mut subject: Subject, fleet: &Fleet, options: &Options) -> Result<(String, Vec<Figure>)> {
     let name = subject.name();
     eprintln!("measuring {name}");
@@ -167,7 +168,7 @@ async fn measure(mut subject: Subject, fleet: &Fleet, options: &Options) -> Resu
     Ok((name, figures))
 }
 
-/// Waits until a subject is done with what it does after a start.
+/// Waits until a system has finished its background work after startup.
 async fn rest(subject: &Subject) -> Result<()> {
     for _ in 0..60 {
         let before = subject.cpu_seconds()?;
@@ -179,7 +180,8 @@ async fn rest(subject: &Subject) -> Result<()> {
     Ok(())
 }
 
-/// Each question is about another time, and no step comes from an earlier answer (`nocache`, which VictoriaMetrics has, too).
+/// Runs a query repeatedly. Each run uses a different end time and bypasses the results cache (with
+/// `nocache`, which VictoriaMetrics also supports).
 async fn ask_often(subject: &Subject, ask: Ask, span: Span, times: usize) -> Result<Figure> {
     let endpoints = subject.endpoints();
     let (mut took, mut items) = (Vec::new(), 0);
@@ -193,7 +195,7 @@ async fn ask_often(subject: &Subject, ask: Ask, span: Span, times: usize) -> Res
     Ok(Figure { cold: Duration::ZERO, warm: Duration::from_secs_f64(median(took)), cpu_seconds, items })
 }
 
-/// Says how long the answer took, and how many items it has.
+/// Runs a query once. Returns its latency and the number of items in the result.
 async fn ask_once(endpoint: &Endpoint, ask: Ask, span: Span, time: usize) -> Result<(Duration, usize)> {
     let seconds = |ms: i64| (ms as f64 / 1000.0).to_string();
     let end_ms = span.end_ms - i64::try_from(time)? * 1000;
@@ -223,7 +225,7 @@ async fn ask_once(endpoint: &Endpoint, ask: Ask, span: Span, time: usize) -> Res
     Ok((took, items.len()))
 }
 
-/// All must have found the same.
+/// Checks that all systems returned about the same number of items.
 fn compare(columns: &[(String, Vec<Figure>)]) -> Result<()> {
     for (row, (what, _)) in QUERIES.iter().enumerate() {
         let items: Vec<f64> = columns.iter().map(|(_, figures)| figures[row].items as f64).collect();

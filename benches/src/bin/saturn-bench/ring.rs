@@ -1,7 +1,7 @@
-//! `ring`: what three nodes with many shards cost while nothing happens, and how long the shards of a node that dies
-//! are without a leader, while writes go on; and how long a deletion in all of them takes, under the same load.
+//! `ring` benchmark for three nodes with many shards: idle resource usage, leader failover time under write
+//! load after a node is killed, and the duration of a deletion across all shards under the same load.
 //!
-//! Run it by `make bench-ring`.
+//! Run it with `make bench-ring`.
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -12,13 +12,13 @@ use saturn_chaos_tests::{
     Cluster, ClusterOptions, Tolerance, Writer, WriterOptions, eventually, resident_bytes,
 };
 
-/// Rest after the start, so that what it left to do is done.
+/// Pause after startup, so that remaining startup work finishes.
 const REST: Duration = Duration::from_secs(10);
-/// How long new leaders may take.
+/// Maximum time for electing new leaders.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
-/// How many deletions are timed.
+/// Number of deletions that are timed.
 const DELETIONS: usize = 10;
-/// Time between two looks for them.
+/// Interval of polling for new leaders.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
@@ -73,7 +73,7 @@ async fn start(shards: u16) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// CPU and memory of nodes that have nothing to do.
+/// Measures CPU and memory usage of idle nodes.
 async fn idle(shards: u16, watch: Duration) -> Result<()> {
     let started = Instant::now();
     let cluster = start(shards).await?;
@@ -98,7 +98,7 @@ fn cpu_seconds(pid: u32) -> Result<f64> {
     process_cpu_seconds(&pid.to_string())
 }
 
-/// Kills the node that leads, and waits until the others lead its shards.
+/// Kills a node that leads shards, and waits until other nodes lead them.
 async fn failover(shards: u16) -> Result<()> {
     let mut cluster = start(shards).await?;
     let led = leaders(&cluster, 0).await?.values().filter(|leader| *leader == "node-3").count();
@@ -107,7 +107,7 @@ async fn failover(shards: u16) -> Result<()> {
     let writer =
         Writer::start(WriterOptions { number: 1, lanes: 50, targets, retries: 0, pause: Writer::PAUSE });
     writer.wait_acked(500, FAILOVER_LIMIT).await?;
-    // Who has just voted for a leader does not vote for another one yet.
+    // A node that has just voted for a leader does not vote for another one yet.
     tokio::time::sleep(REST).await;
     cluster.kill9(2)?;
     let clock = Instant::now();
@@ -137,7 +137,7 @@ async fn failover(shards: u16) -> Result<()> {
     cluster.finish().await
 }
 
-/// Deletes one lane after another, each in all shards, while a writer writes.
+/// Deletes the series of one `lane` label after another, each across all shards, while a writer is running.
 async fn deletions(shards: u16) -> Result<()> {
     let cluster = start(shards).await?;
     let endpoint = cluster.endpoint(0, "ring");
@@ -177,7 +177,7 @@ async fn deletions(shards: u16) -> Result<()> {
     cluster.finish().await
 }
 
-/// Who leads each shard, as a node knows.
+/// Returns the leader of each shard, as seen by the given node.
 async fn leaders(cluster: &Cluster, ask: usize) -> Result<BTreeMap<u64, String>> {
     let shards = cluster.endpoint(ask, "ring").data("/api/v1/status/shards", &[]).await?;
     let led = shards

@@ -1,7 +1,8 @@
-//! `rules`: the CPU time that a thousand rules over 100,000 series take every 15 seconds, on three nodes of Saturn and on one
-//! Prometheus. Both get the same samples at the same times, first without the rules and then with them; the difference counts.
+//! `rules` benchmark: CPU time of evaluating 1,000 rules over 100,000 series every 15 seconds, on three
+//! Saturn nodes and on one Prometheus.
 //!
-//! Run it by `make bench-rules`.
+//! Both receive the same samples at the same times, first without the rules and then with them. The
+//! difference is reported. Run it with `make bench-rules`.
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +12,15 @@ use clap::Args;
 use saturn_benches::{Load, LoadOptions, PeerKind, SCRAPE_INTERVAL_MS, Subject, machine, send_all};
 use saturn_chaos_tests::{Answer, now_ms};
 
-/// Samples of each series that are there when the rules begin: those of five minutes.
+/// Samples per series that exist before the measurement begins: five minutes' worth.
 const HISTORY_ROUNDS: usize = 21;
-/// Rounds after the rules were loaded that do not count.
+/// Rounds after loading the rules that are excluded from the measurement.
 const WARM_UP_ROUNDS: usize = 4;
 const RULES_PER_GROUP: usize = 10;
-/// In the load.
+/// Number of distinct `team` label values in the load.
 const TEAMS: usize = 17;
 const METRICS: usize = 50;
-/// How far two queries may be apart, as a share.
+/// Maximum relative difference between the query results of the two systems.
 const DIFFERENCE_MAX: f64 = 0.01;
 
 #[derive(Debug, Args)]
@@ -35,7 +36,7 @@ pub(crate) struct Options {
     rounds: usize,
 }
 
-/// The samples of one interval after the other.
+/// A load that is consumed in scrape rounds.
 struct Rounds {
     load: Load,
     per_round: usize,
@@ -94,7 +95,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Sends some intervals, each when it is time, and says what CPU time each subject took meanwhile.
+/// Sends `count` rounds in real time, and returns the CPU time that each system used meanwhile.
 async fn cpu_of(subjects: &[Subject; 2], rounds: &mut Rounds, count: usize) -> Result<[f64; 2]> {
     let cpu = || -> Result<[f64; 2]> { Ok([subjects[0].cpu_seconds()?, subjects[1].cpu_seconds()?]) };
     let (before, start_ms) = (cpu()?, now_ms());
@@ -114,8 +115,8 @@ async fn wait_until(time_ms: i64) {
     tokio::time::sleep(Duration::from_millis(pause)).await;
 }
 
-/// Ten rules, as people have them: half are alerts that do not fire. Each reads the series of one metric of one team, which are
-/// about 120 of 100,000.
+/// Returns a group of ten typical rules, half of which are alerts that do not fire. Each rule reads one
+/// metric of one team, which is about 120 of 100,000 series.
 fn group(number: usize) -> String {
     let mut text = format!("name: bench-{number}\ninterval: 15s\nrules:\n");
     for rule in number * RULES_PER_GROUP..(number + 1) * RULES_PER_GROUP {
@@ -145,7 +146,7 @@ fn group(number: usize) -> String {
     text
 }
 
-/// Both must have recorded the same.
+/// Checks that the recording rules produced the same results in both systems.
 async fn compare(subjects: &[Subject; 2]) -> Result<()> {
     let mut found = Vec::new();
     for subject in subjects {

@@ -1,7 +1,8 @@
-//! `senders`: what a sample costs a node in each protocol, beside remote-write 1.0.
+//! `senders` benchmark: a node's CPU time per sample for each ingestion protocol, compared with remote-write
+//! 1.0.
 //!
-//! Run it by `make bench-senders`. It starts the binaries of `SATURN_BIN_DIR`, which should be release builds. The protocols take turns, and the median
-//! of their turns counts.
+//! Run it with `make bench-senders`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
+//! builds. The protocols are measured in alternation, and the median of each protocol's turns is reported.
 
 use anyhow::{Result, ensure};
 use saturn_benches::{Subject, machine, median};
@@ -10,25 +11,25 @@ use saturn_chaos_tests::{Endpoint, now_ms};
 use saturn_model::varint::put_varint;
 use serde_json::{Map, Value, json};
 
-/// A request is what one host has: so many metrics, with so many series each.
+/// Number of hosts. A request holds all series of one host: `METRICS` metrics with `SERIES` series each.
 const HOSTS: usize = 10;
 const METRICS: usize = 40;
 const SERIES: usize = 50;
-/// Requests of each host in one turn.
+/// Requests per host in one turn.
 const ROUNDS: i64 = 20;
-/// The first one makes the series known, and does not count.
+/// Turns per protocol. The first turn creates the series and is excluded from the result.
 const TURNS: i64 = 6;
 
 const PROTOBUF: &str = "application/x-protobuf";
 const JSON: &str = "application/json";
 
-/// One host at one time.
+/// One scrape of one host.
 struct Scrape {
     host: String,
     seconds: i64,
 }
 
-/// Name, path, content type, and how a body is made.
+/// Name, path, content type and body encoder of a protocol.
 type Protocol = (&'static str, &'static str, &'static str, fn(&Scrape) -> Vec<u8>);
 
 const PROTOCOLS: [Protocol; 9] = [
@@ -59,7 +60,7 @@ fn attributes(series: usize) -> [(&'static str, String); 5] {
     ]
 }
 
-/// A field of protobuf with a length.
+/// Encodes a length-delimited protobuf field.
 fn field(number: u8, bytes: impl AsRef<[u8]>) -> Vec<u8> {
     let mut out = vec![number << 3 | 2];
     put_varint(&mut out, bytes.as_ref().len() as u64);
@@ -75,7 +76,7 @@ impl Scrape {
         [("service.name", "shop".into()), ("service.instance.id", self.host.clone())]
     }
 
-    /// Each series, with the name and the labels that OTLP's get.
+    /// Maps `make` over all series, passing the name and labels that the OTLP translation would produce.
     fn each<T>(&self, make: impl Fn(&str, &[(String, String)]) -> T) -> Vec<T> {
         let all = (0..METRICS * SERIES).map(|at| {
             let pairs = attributes(at % SERIES)

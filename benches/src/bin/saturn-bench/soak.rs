@@ -1,8 +1,9 @@
-//! `soak`: one Saturn node for a long time at up to half of its peak, with series that come and go, deletes,
-//! queries and merges. Every answer is compared with a model; memory is watched.
+//! `soak` test: runs one Saturn node for a long time at up to half of its peak throughput, with series churn,
+//! deletions, queries and compactions. Every query result is compared with a model, and memory usage is
+//! tracked.
 //!
-//! Run it by `make soak`. The data's clock runs faster than the wall's: a round of all series is 15 s of it.
-//! What a series holds is a function of its name and the time, so that the model needs no memory.
+//! Run it with `make soak`. Data time runs faster than wall-clock time: each round over all series advances
+//! it by 15 s. A sample's value is a function of its series and timestamp, so the model needs no memory.
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -17,10 +18,11 @@ use saturn_chaos_tests::{Endpoint, now_ms};
 /// Time between two samples of a series, in milliseconds.
 const INTERVAL_MS: i64 = 15_000;
 
-/// How far the data's clock is behind the wall's at the start, in milliseconds: it must not overtake.
+/// How far data time lags wall-clock time at the start, in milliseconds. Data time must never overtake the
+/// wall clock.
 const BEHIND_MS: i64 = 20 * 24 * 3_600_000;
 
-/// How long a pod lives before another takes its place, in milliseconds of the data's clock.
+/// Lifetime of a pod before it is replaced, in milliseconds of data time.
 const POD_LIFE_MS: i64 = 2 * 3_600_000;
 
 /// Series of one pod.
@@ -29,16 +31,16 @@ const SERIES_PER_POD: u64 = 100;
 /// Pods in one request.
 const PODS_PER_REQUEST: usize = 20;
 
-/// Rounds that are sent as fast as they are taken, to find the peak.
+/// Number of rounds sent at full speed to find the peak throughput.
 const PEAK_ROUNDS: usize = 40;
 
-/// What a range query of the checks covers, in milliseconds.
+/// Range of the selector in verification queries, in milliseconds.
 const CHECKED_MS: i64 = 5 * 60_000;
 
-/// Time between two looks at the memory.
+/// Interval between memory measurements.
 const MEMORY_EVERY: Duration = Duration::from_secs(5);
 
-/// Parts of the run whose peaks of memory are told apart.
+/// Number of periods of the run for which peak memory is reported separately.
 const PARTS: usize = 6;
 
 #[derive(Debug, Args)]
@@ -51,14 +53,14 @@ pub(crate) struct Options {
     series: u64,
 }
 
-/// The truth: which series there are, and what they hold.
+/// Reference model that defines which series exist and which samples they hold.
 #[derive(Debug, Clone, Copy)]
 struct Model {
     pods: u64,
     first_ms: i64,
 }
 
-/// One pod in one of its lives.
+/// A pod, identified by its position and its generation at that position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Pod {
     place: u64,
@@ -66,7 +68,8 @@ struct Pod {
 }
 
 impl Model {
-    /// Who is in a place at a time. The places change at different times.
+    /// Returns the pod at a position at the given time. The pods of different positions are replaced at
+    /// different times.
     fn pod(&self, place: u64, time_ms: i64) -> Pod {
         let offset = (mix(place) % POD_LIFE_MS.unsigned_abs()).cast_signed();
         Pod { place, life: (time_ms + offset) / POD_LIFE_MS }
@@ -76,18 +79,18 @@ impl Model {
         let own = mix(mix(pod.place ^ pod.life.unsigned_abs() << 32) ^ series);
         let step = (time_ms / INTERVAL_MS).unsigned_abs();
         match own % 8 {
-            // A counter that grows by what it is asked to do.
+            // A request counter.
             0 | 1 => (step * (1 + own % 50) + mix(own ^ step) % 50) as f64,
-            // CPU seconds: hundredths.
+            // CPU seconds, in hundredths.
             2 => (step * (own % 1500) + mix(own ^ step) % 100) as f64 / 100.0,
             // A gauge.
             3 => (mix(own ^ step) % 10_000) as f64 / 100.0,
-            // Most stay as they are.
+            // Most series are constant.
             _ => (own % 100) as f64,
         }
     }
 
-    /// The samples of a series in the window that ends at a time, whose start is not in it.
+    /// Returns the samples of a series in the left-open window that ends at `end_ms`.
     fn samples(&self, pod: Pod, series: u64, end_ms: i64) -> Vec<(i64, f64)> {
         let first = (end_ms - CHECKED_MS).div_euclid(INTERVAL_MS) + 1;
         let times = (first..=end_ms.div_euclid(INTERVAL_MS)).map(|step| step * INTERVAL_MS);
@@ -96,10 +99,11 @@ impl Model {
     }
 }
 
-/// Writes the requests. It keeps the labels of the pods that live, as to encode them takes longer than a node needs to store a sample.
+/// Builds the write requests. It caches the encoded labels of the live pods, because encoding them takes
+/// longer than a node needs to store a sample.
 struct Writer {
     model: Model,
-    /// By place: its pod, and the encoded labels of each series.
+    /// For each position: the current pod and the encoded labels of its series.
     pods: Vec<(Pod, Vec<Vec<u8>>)>,
 }
 
@@ -109,7 +113,7 @@ impl Writer {
         Self { model, pods: pods.map(|pod| (pod, encoded_labels(pod))).collect() }
     }
 
-    /// The requests of one round.
+    /// Returns the requests of one round.
     fn round(&mut self, time_ms: i64) -> Vec<Vec<u8>> {
         let (mut requests, mut request) = (Vec::new(), Vec::new());
         for pods in self.pods.chunks_mut(PODS_PER_REQUEST) {
@@ -149,7 +153,7 @@ fn pod_name(pod: Pod) -> String {
     format!("app-{}-{:08x}", pod.place, mix(pod.life.unsigned_abs()) & 0xffff_ffff)
 }
 
-/// splitmix64: what follows from a number looks random.
+/// The splitmix64 hash, used as a deterministic source of pseudo-random numbers.
 fn mix(number: u64) -> u64 {
     let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -157,10 +161,10 @@ fn mix(number: u64) -> u64 {
     number ^ number >> 31
 }
 
-/// What the tasks share.
+/// Progress counters shared by the tasks.
 #[derive(Debug, Default)]
 struct Progress {
-    /// Time of the last round that is all durable.
+    /// Timestamp of the last fully acknowledged round.
     acked_ms: AtomicI64,
     samples: AtomicU64,
     queries: AtomicU64,
@@ -169,7 +173,8 @@ struct Progress {
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
-    // By default an idle series stays for an hour of real time, so no pod of this run would leave memory.
+    // By default an idle series stays in memory for an hour of real time, so no pod of this run would be
+    // evicted.
     let subject = Subject::saturn_with(&["--web.enable-admin-api=true", "--storage.series-idle=1m"]).await?;
     let endpoint = subject.endpoints().pop().context("an endpoint")?;
     let pods = (options.series / SERIES_PER_POD).max(1);
@@ -247,14 +252,14 @@ async fn send_round(endpoint: &Endpoint, requests: Vec<Vec<u8>>) -> Result<()> {
     send_all(&load, std::slice::from_ref(endpoint), 8).await.map(drop)
 }
 
-/// Asks and deletes, one after the other, until it is aborted or an answer is wrong.
+/// Runs verification queries and deletions sequentially, until the task is aborted or a result is wrong.
 async fn check(model: Model, endpoint: Endpoint, progress: Arc<Progress>) -> Result<()> {
     let mut deleted = HashSet::new();
     for number in 0_u64.. {
         let acked_ms = progress.acked_ms.load(Ordering::Relaxed);
         let span = (acked_ms - model.first_ms) / INTERVAL_MS + 1;
         let draw = |salt: u64, bound: u64| mix(number ^ salt << 56) % bound;
-        // Half of the questions are about the newest data, as dashboards' are.
+        // Half of the queries target the newest data, as dashboard queries do.
         let steps = if number % 2 == 0 { span.min(240) } else { span };
         let time_ms = acked_ms - draw(1, steps.unsigned_abs()).cast_signed() * INTERVAL_MS;
         let pod = model.pod(draw(2, model.pods), time_ms);
@@ -263,7 +268,7 @@ async fn check(model: Model, endpoint: Endpoint, progress: Arc<Progress>) -> Res
         let expected = if deleted.contains(&pod) { &[][..] } else { &samples };
         compare(&endpoint, pod, series, time_ms, expected).await?;
         progress.queries.fetch_add(1, Ordering::Relaxed);
-        // A pod that is gone may be deleted whole. Only odd numbers ask about such old ones.
+        // A pod that no longer exists can be deleted entirely. Only odd iterations query such old pods.
         if number % 500 == 1 && model.pod(pod.place, acked_ms + POD_LIFE_MS / 8).life > pod.life + 1 {
             delete(&endpoint, pod).await?;
             deleted.insert(pod);

@@ -1,9 +1,9 @@
-//! `storage`: what samples cost in CPU, on disk and in memory, beside peers that take the same requests in
-//! the same run.
+//! `storage` benchmarks: CPU, disk and memory cost of samples, compared with peers that receive the same
+//! requests in the same run.
 //!
-//! Run it by `make bench-storage`. `record` keeps real data in a file; `disk` weighs data sets; `million` has
-//! a million series; `engine` runs the storage engine in this process, `backfill` with samples that are old. It prints the tables for
-//! `docs/benchmarks.md`.
+//! Run them with `make bench-storage`. `record` saves real data to a file; `disk` measures the disk usage of
+//! data sets; `million` uses a million series; `engine` runs the storage engine in this process, and
+//! `backfill` does so with old samples. The output is the tables for `docs/benchmarks.md`.
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,10 +16,10 @@ use saturn_benches::{
 };
 use saturn_chaos_tests::{Endpoint, now_ms};
 
-/// Rounds of a day, a sample each 15 s.
+/// Scrape rounds per day, at one sample every 15 s.
 const ROUNDS_OF_A_DAY: usize = 5760;
 
-/// Selectors that are asked for, each of another host.
+/// Number of selectors that are queried, each for a different host.
 const SELECTORS: usize = 21;
 
 #[derive(Debug, Args)]
@@ -102,7 +102,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     }
 }
 
-/// The recording, or a day of generated series that ends now.
+/// Loads the recording, or generates a day of series that ends now.
 fn load(recording: Option<&Path>, series: usize) -> Result<Load> {
     let load = match recording {
         Some(path) => Load::recorded(path)?,
@@ -123,7 +123,7 @@ fn load(recording: Option<&Path>, series: usize) -> Result<Load> {
     Ok(load)
 }
 
-/// Saturn first, then the peers.
+/// Starts the system with the given index: Saturn first, then the peers. Returns `None` after the last one.
 async fn subject(number: usize) -> Result<Option<Subject>> {
     Ok(match number {
         0 => Some(Subject::saturn(1).await?),
@@ -142,10 +142,10 @@ async fn disk(load: Load) -> Result<()> {
         number += 1;
         let (name, copies) = (subject.name(), subject.copies());
         let before = subject.cpu_seconds()?;
-        // One sender: what a series has comes in the order of its times.
+        // A single client, so that the samples of each series arrive in timestamp order.
         send_all(&load, &subject.endpoints(), 1).await.with_context(|| name.clone())?;
         let cpu_seconds = subject.cpu_seconds()? - before;
-        // VictoriaMetrics does not count samples that are NaN, as quantiles without observations are.
+        // VictoriaMetrics does not count NaN samples, such as quantiles without observations.
         if matches!(subject, Subject::Saturn(_)) {
             check_count(&subject, &load).await.with_context(|| name.clone())?;
         }
@@ -298,7 +298,7 @@ async fn million(series: usize, rounds: usize) -> Result<()> {
     Ok(())
 }
 
-/// The median time of selectors of ten series each.
+/// Returns the median latency of selectors that match ten series each.
 async fn select(endpoint: &Endpoint, series: usize, time_ms: i64) -> Result<Duration> {
     let hosts = series / 500;
     let mut times = Vec::new();
@@ -309,7 +309,7 @@ async fn select(endpoint: &Endpoint, series: usize, time_ms: i64) -> Result<Dura
     Ok(times[SELECTORS / 2])
 }
 
-/// From the request to the answer of an instant query for one metric of one host.
+/// Returns the latency of an instant query for one metric of one host.
 async fn select_one(endpoint: &Endpoint, host: usize, time_ms: i64) -> Result<Duration> {
     let instance = format!("10.{}.{}.{}:9100", host / 65_536, host / 256 % 256, host % 256);
     let query = format!("node_bench_0_cpu_seconds_total{{instance=\"{instance}\"}}");

@@ -1,10 +1,10 @@
-//! `viewers`: how long the panels of a dashboard take while people look at it and samples arrive, on three nodes of Saturn and on
-//! one of VictoriaMetrics.
+//! `viewers` benchmark: dashboard panel latency with concurrent viewers during ingestion, on three Saturn
+//! nodes and on one VictoriaMetrics node.
 //!
-//! Each viewer opens the dashboard of the last hour at a node of its own choice and refreshes it, six panels at a time, as browsers
-//! do. Like Grafana, it asks for steps that are multiples of their distance.
+//! Each viewer opens a dashboard of the last hour on one of the nodes and refreshes it, six panels at a time,
+//! as browsers do. Like Grafana, it aligns the query range to multiples of the step.
 //!
-//! Run it by `make bench-viewers`.
+//! Run it with `make bench-viewers`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,15 +16,15 @@ use saturn_benches::{Fleet, PeerKind, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, Subje
 use saturn_chaos_tests::{Endpoint, now_ms};
 use tokio::task::JoinSet;
 
-/// Rounds of scrapes that are sent at a time before anybody looks.
+/// Scrape rounds per load while the history is written, before the viewers start.
 const ROUNDS_PER_LOAD: usize = 40;
-/// Panels that a browser asks for at a time.
+/// Number of panels that a browser requests concurrently.
 const PANELS_AT_ONCE: usize = 6;
 const RANGE_MS: i64 = 3_600_000;
-/// Viewers whose need of cores the table names.
+/// Number of viewers for which the table extrapolates the required cores.
 const MANY_VIEWERS: usize = 1000;
 
-/// Together they read every series.
+/// The panel queries. Together they read every series.
 const PANELS: [&str; 20] = [
     "sum by (mode) (rate(node_cpu_seconds_total[1m]))",
     "sum by (region) (rate(node_cpu_seconds_total{mode!=\"idle\"}[1m]))",
@@ -73,13 +73,13 @@ pub(crate) struct Options {
     alone: bool,
 }
 
-/// What the viewers saw of one subject.
+/// Measurements of one system.
 struct Figures {
     name: String,
-    /// Of the panels that came, sorted.
+    /// Latencies of the successful panel queries, sorted.
     took: Vec<Duration>,
     refused: usize,
-    /// CPU time of a panel, without what the writes take.
+    /// CPU time per panel query, excluding the cost of the writes.
     cpu_per_panel: f64,
 }
 
@@ -118,7 +118,7 @@ fn print(Figures { name, took, refused, cpu_per_panel }: &Figures, options: &Opt
     );
 }
 
-/// Fills a subject with the last hour, and lets people look while samples arrive.
+/// Fills a system with the last hour of data, then runs the viewers while samples keep arriving.
 async fn look(subject: Subject, options: &Options) -> Result<Figures> {
     let name = subject.name();
     eprintln!("measuring {name}");
@@ -138,7 +138,7 @@ async fn look(subject: Subject, options: &Options) -> Result<Figures> {
     tokio::time::sleep(lasting / 4).await;
     let writes = 4.0 * (subject.cpu_seconds()? - before);
 
-    // Everybody has the dashboard open for a while before it counts.
+    // Warm-up: all viewers have the dashboard open for a while before the measurement starts.
     view(&endpoints, options, Duration::from_secs(2 * options.refresh)).await?;
     let before = subject.cpu_seconds()?;
     let panels = view(&endpoints, options, lasting).await?;
@@ -153,7 +153,7 @@ async fn look(subject: Subject, options: &Options) -> Result<Figures> {
     Ok(Figures { name, took, refused, cpu_per_panel })
 }
 
-/// Sends each scrape when it is made, for as long as nobody stops it.
+/// Sends each scrape in real time, until the task is aborted.
 async fn scrape(fleet: Arc<Fleet>, endpoints: Vec<Endpoint>, (first, start_ms): (usize, i64)) -> Result<()> {
     let distance_ms = SCRAPE_INTERVAL_MS / fleet.requests_per_round() as i64;
     for round in first.. {
@@ -168,7 +168,8 @@ async fn scrape(fleet: Arc<Fleet>, endpoints: Vec<Endpoint>, (first, start_ms): 
     Ok(())
 }
 
-/// All viewers, who came one after the other. Says how long each panel took, if it came.
+/// Runs all viewers, with staggered starts. Returns the latency of each panel query, or `None` if it was
+/// rejected.
 async fn view(endpoints: &[Endpoint], options: &Options, lasting: Duration) -> Result<Vec<Option<Duration>>> {
     let refresh = Duration::from_secs(options.refresh);
     let mut viewers = JoinSet::new();
@@ -195,7 +196,7 @@ async fn view(endpoints: &[Endpoint], options: &Options, lasting: Duration) -> R
     Ok(all)
 }
 
-/// `None`: the server has too much to do.
+/// Runs one panel query and returns its latency, or `None` if the server is overloaded.
 async fn panel(endpoint: &Endpoint, query: &str, nocache: bool) -> Result<Option<Duration>> {
     let end_ms = now_ms() / SCRAPE_INTERVAL_MS * SCRAPE_INTERVAL_MS;
     let [start, end, step] =

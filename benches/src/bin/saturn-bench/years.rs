@@ -1,7 +1,8 @@
-//! `years`: how long a dashboard of 30 days, 90 days and a year takes, beside VictoriaMetrics with the same data.
+//! `years` benchmark: latency of dashboards over 30 days, 90 days and a year, compared with VictoriaMetrics
+//! holding the same data.
 //!
-//! Run it by `make bench-years`. It starts the binaries of `SATURN_BIN_DIR`, which should be release builds, writes a year of samples
-//! into each subject, and prints the table for `docs/benchmarks.md`.
+//! Run it with `make bench-years`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
+//! builds, writes a year of samples into each system, and prints the table for `docs/benchmarks.md`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,9 +16,9 @@ use serde_json::Value;
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
-/// Days that are sent at a time.
+/// Days of samples generated and sent per load.
 const DAYS_PER_LOAD: i64 = 4;
-/// How far two answers may differ, as a share: the peers extrapolate rates in different ways.
+/// Maximum relative difference between two results. The systems extrapolate rates differently.
 const DIFFERENCE_MAX: f64 = 0.02;
 
 #[derive(Debug, Args)]
@@ -36,7 +37,7 @@ pub(crate) struct Options {
     alone: bool,
 }
 
-/// What Grafana shows of a range of so many days, with a step of so many milliseconds.
+/// Dashboard ranges in days, each with the step that Grafana uses for it, in milliseconds.
 const RANGES: [(i64, i64); 3] = [(30, 30 * MINUTE), (90, HOUR), (365, 6 * HOUR)];
 
 /// The panels of a dashboard. `$r` is Grafana's `$__rate_interval`.
@@ -55,7 +56,7 @@ const PANELS: [&str; 12] = [
     "topk(3, sum by (device) (rate(node_network_receive_bytes_total[$r])))",
 ];
 
-/// How long each panel took, by range, and the sum of what it showed.
+/// For each range and panel: the query latency and the sum of the returned values.
 type Figures = Vec<Vec<(Duration, f64)>>;
 
 #[tokio::main]
@@ -66,7 +67,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         let peer = Subject::peer(PeerKind::VictoriaMetrics).await?;
         columns.push(measure(peer, &options, today).await?);
     }
-    // The samples of a year are kept for longer than that.
+    // The retention must exceed the year of samples that is written.
     let saturn = Subject::saturn_with(&["--storage.tsdb.retention.time=forever"]).await?;
     columns.push(measure(saturn, &options, today).await?);
     println!("{}.", machine());
@@ -95,7 +96,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Fills a subject, starts it again, and asks it for everything.
+/// Fills a system with data, restarts it, and queries all panels over all ranges.
 async fn measure(mut subject: Subject, options: &Options, today: i64) -> Result<(String, Figures)> {
     let (name, fleet) = (subject.name(), Fleet::new(options.hosts));
     let started = Instant::now();
@@ -105,7 +106,8 @@ async fn measure(mut subject: Subject, options: &Options, today: i64) -> Result<
         send_all(&load, &subject.endpoints(), 4).await.with_context(|| name.clone())?;
     }
     eprintln!("{name}: written in {:.0} s", started.elapsed().as_secs_f64());
-    // VictoriaMetrics writes what it has taken to its disk every few seconds, and would lose the last days.
+    // VictoriaMetrics writes ingested samples to disk every few seconds; an earlier kill would lose the last
+    // days.
     tokio::time::sleep(Duration::from_secs(15)).await;
     subject.kill_and_restart().await.with_context(|| name.clone())?;
     rest(&subject).await?;
@@ -124,7 +126,7 @@ async fn measure(mut subject: Subject, options: &Options, today: i64) -> Result<
     Ok((name, figures))
 }
 
-/// Waits until a subject is done with what it does with new data: with merges, or at most half an hour.
+/// Waits until a system has finished compacting the new data, for at most half an hour.
 async fn rest(subject: &Subject) -> Result<()> {
     let mut calm = 0;
     for _ in 0..360 {
@@ -139,7 +141,7 @@ async fn rest(subject: &Subject) -> Result<()> {
     Ok(())
 }
 
-/// The median time of an answer, and the sum of its values.
+/// Runs a panel query repeatedly. Returns the median latency and the sum of the result's values.
 async fn ask(
     endpoint: &Endpoint,
     panel: &str,
@@ -170,6 +172,6 @@ async fn ask(
             .filter(|value| value.is_finite())
             .sum();
     }
-    // The first one warms the caches.
+    // The first run only warms the caches.
     Ok((Duration::from_secs_f64(median(took.split_off(1))), sum))
 }
