@@ -1,4 +1,4 @@
-//! Whether two servers gave the same answer.
+//! Compares the query results of two servers.
 
 use std::collections::BTreeMap;
 
@@ -7,22 +7,22 @@ use serde_json::{Map, Value};
 
 use crate::Answer;
 
-/// How far apart two values may be, relative to the larger: servers may add in another order.
+/// Maximum relative difference of two values, because servers may add in a different order.
 const RELATIVE_TOLERANCE: f64 = 1e-9;
 
-/// Differences below this do not count: they are what is left where numbers cancel out.
+/// Smaller differences are ignored, because they are rounding errors from numbers that cancel out.
 const ABSOLUTE_TOLERANCE: f64 = 1e-12;
 
 /// Whether the order of the series matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// The query sorts.
+    /// The query sorts its result.
     Matters,
-    /// The query does not sort.
+    /// The query does not sort its result.
     Free,
 }
 
-/// Fails with the first difference: type, labels and times must be equal, values nearly so.
+/// Fails with the first difference. The type, labels and timestamps must be equal, and the values nearly so.
 pub fn compare(expected: &Answer, actual: &Answer, order: Order) -> Result<()> {
     ensure!(
         expected.result_type == actual.result_type,
@@ -78,7 +78,7 @@ fn points(series: &Value) -> Vec<&Value> {
     many.chain(single).collect()
 }
 
-/// The labels of a series in one order.
+/// Formats the labels of a series in sorted order.
 fn label_text(series: &Value) -> String {
     let labels = series["metric"].as_object();
     let sorted: BTreeMap<&String, &Value> = labels.into_iter().flatten().collect();
@@ -114,13 +114,13 @@ fn compare_histograms(expected: &Map<String, Value>, actual: &Map<String, Value>
     Ok(())
 }
 
-/// The time of a point, which JSON holds as a number of seconds.
+/// Returns the timestamp of a point, which JSON holds as a number of seconds.
 pub(crate) fn timestamp_ms(point: &Value) -> Result<i64> {
     let seconds = point[0].as_f64().with_context(|| format!("no time in {point}"))?;
     Ok((seconds * 1000.0).round() as i64)
 }
 
-/// The value of a point, which JSON holds as text.
+/// Returns the value of a point, which JSON holds as a string.
 pub(crate) fn value(point: &Value) -> Result<f64> {
     let text = point[1].as_str().with_context(|| format!("no value in {point}"))?;
     text.parse().with_context(|| text.to_owned())

@@ -1,10 +1,10 @@
-//! The load of the crash tests: samples that can be checked one by one, the lines that a writer says about them,
-//! and the check of a data directory against what was said.
+//! The workload of the crash tests: individually verifiable samples, the events that a writer prints, and the
+//! check of a data directory against those events.
 //!
-//! Every sample follows from its writer and its number alone: series, time and value. So whoever finds a sample
-//! knows whether it is the right one, and whoever knows how far a writer was acknowledged knows all that must be
-//! there. A writer process (`storage-crash-writer`) drives the storage engine itself and says what it does, one line each,
-//! before and after; the lines outlive the disk.
+//! A sample's series, timestamp and value follow from its writer and its number alone. So every sample that
+//! is found can be verified, and a writer's acknowledged position determines all samples that must exist. A
+//! writer process (`storage-crash-writer`) drives the storage engine directly and prints one line before and
+//! after each operation. The lines survive a power cut of the disk.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,37 +19,37 @@ use saturn_model::{
 };
 use saturn_storage::{Engine, EngineOptions, Ladder, Retention, StepHook};
 
-/// Writers at the same time, so that one fdatasync covers several appends.
+/// Number of concurrent writers, so that one fdatasync covers several appends.
 pub const WRITERS: u32 = 3;
 /// Samples of one append.
 pub const BATCH: u64 = 50;
-/// Series that a writer writes at the same time.
+/// Number of series that a writer writes at the same time. Each is called a lane.
 const LANES: u64 = 40;
 /// This lane's samples are deleted from time to time.
 const DELETED_LANE: u64 = LANES - 1;
 /// Time between two samples of a lane.
 const STEP_MS: i64 = 291_000;
-/// A lane's series are replaced by new ones after so many samples.
+/// A lane's series is replaced by a new one after this many samples.
 const SERIES_LIFE: u64 = 100;
 const SHARDS: u16 = 4;
-/// Windows that samples of the first tenant are kept; the second tenant's are kept half as long.
+/// Retention of the first tenant, in windows. The second tenant's is half as long.
 const WINDOWS_KEPT: i64 = 6;
 
 /// One sample of the load.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CrashSample {
-    /// Whose it is.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Its series.
+    /// The series' labels.
     pub labels: Labels,
-    /// Its time in milliseconds.
+    /// The timestamp in milliseconds.
     pub timestamp: i64,
-    /// Its value; all bits count.
+    /// The value, which is compared bit by bit.
     pub value: f64,
 }
 
 impl CrashSample {
-    /// Sample `number` of a writer.
+    /// Returns sample `number` of a writer.
     pub fn of(writer: u32, number: u64) -> Self {
         let (lane, nth) = (number % LANES, number / LANES);
         let texts = [writer.to_string(), lane.to_string(), (nth / SERIES_LIFE).to_string()];
@@ -59,29 +59,30 @@ impl CrashSample {
         Self { tenant: tenant_of(writer), labels, timestamp: time(lane, nth), value: value(writer, number) }
     }
 
-    /// Its identity.
+    /// Returns the series' fingerprint.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint::of(&self.tenant, self.labels.as_encoded())
     }
 
-    /// Its shard.
+    /// Returns the series' shard.
     pub fn shard(&self) -> ShardId {
         self.fingerprint().shard(SHARDS)
     }
 }
 
-/// Two tenants that share shards and windows, and are kept for different times.
+/// Returns a writer's tenant. There are two, which share shards and windows but have different retentions.
 fn tenant_of(writer: u32) -> TenantId {
     TenantId::new(if writer.is_multiple_of(2) { "crash-long" } else { "crash-short" }).expect("a plain name")
 }
 
-/// Even lanes come backwards in groups of four: out of order, as from a sender that retries.
+/// Returns a sample's timestamp. Even lanes are reversed in groups of four, so they are out of order as from
+/// a client that retries.
 fn time(lane: u64, nth: u64) -> i64 {
     let place = if lane.is_multiple_of(2) { nth ^ 3 } else { nth };
     i64::try_from(place).expect("small") * STEP_MS + i64::try_from(lane).expect("small")
 }
 
-/// The number of the sample of `lane` at a time.
+/// Returns the number of the sample of `lane` at a timestamp.
 fn number(lane: u64, timestamp: i64) -> Option<u64> {
     let place = u64::try_from(timestamp.checked_sub(i64::try_from(lane).ok()?)?).ok()?;
     let step = STEP_MS.unsigned_abs();
@@ -92,7 +93,7 @@ fn number(lane: u64, timestamp: i64) -> Option<u64> {
     Some((if lane.is_multiple_of(2) { place ^ 3 } else { place }) * LANES + lane)
 }
 
-/// Counters, and in every fifth lane all bits at random.
+/// Returns a sample's value: a counter, or random bits in every fifth lane.
 fn value(writer: u32, number: u64) -> f64 {
     if !(number % LANES).is_multiple_of(5) {
         return f64::from(writer) * 1e9 + number as f64;
@@ -103,7 +104,7 @@ fn value(writer: u32, number: u64) -> f64 {
     f64::from_bits(z ^ (z >> 31))
 }
 
-/// What writer `writer` deletes when it has sent the samples below `number`.
+/// Returns the deletion that `writer` makes after it has sent the samples below `number`.
 pub fn deletion(writer: u32, number: u64) -> Selection {
     let lane = Matcher::new("lane", MatchOp::Equal, &DELETED_LANE.to_string()).expect("valid");
     let own = Matcher::new("writer", MatchOp::Equal, &writer.to_string()).expect("valid");
@@ -117,12 +118,12 @@ pub fn deletion(writer: u32, number: u64) -> Selection {
     }
 }
 
-/// The clock that maintenance is told when the slowest writer has sent the samples below `number`.
+/// Returns the current time for maintenance, after the slowest writer has sent the samples below `number`.
 pub fn clock(number: u64) -> i64 {
     time(1, number / LANES)
 }
 
-/// The engine's options of the crash tests: everything small, so that everything happens often.
+/// Returns the engine options of the crash tests. All sizes are small, so that every operation happens often.
 pub fn crash_options(dir: &Path, steps: StepHook) -> EngineOptions {
     let kept =
         |windows: i64| Ladder::of_samples(Some(Duration::from_millis((windows * WINDOW_MS).unsigned_abs())));
@@ -139,7 +140,7 @@ pub fn crash_options(dir: &Path, steps: StepHook) -> EngineOptions {
     }
 }
 
-/// What a writer process says.
+/// An event that a writer process prints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
     /// The engine is open.
@@ -150,13 +151,13 @@ pub enum Said {
     Acked(u32, u64),
     /// The writer is about to delete, having sent its samples below this number.
     Deleting(u32, u64),
-    /// It is done.
+    /// The deletion has completed.
     Deleted(u32, u64),
     /// Maintenance begins with this clock.
     Maintaining(i64),
-    /// This step was reached, and is not left.
+    /// The process has reached this failpoint, and hangs there.
     Reached(String),
-    /// The engine refused something.
+    /// The engine returned an error.
     Failed(String),
 }
 
@@ -198,30 +199,31 @@ impl FromStr for Said {
     }
 }
 
-/// Everything that was said about a data directory so far.
+/// The expected state of a data directory, built from all events so far.
 #[derive(Clone, Debug, Default)]
 pub struct Told {
     /// Per writer: acknowledged numbers, as ranges.
     acked: [Vec<std::ops::Range<u64>>; WRITERS as usize],
     /// Per writer: numbers below were perhaps sent.
     sent: [u64; WRITERS as usize],
-    /// Per writer: samples of the deleted lane with numbers below may be gone; and those below the second must be.
+    /// Per writer: samples of the deleted lane below `deleting` may be gone, and those below `deleted` must
+    /// be.
     deleting: [u64; WRITERS as usize],
     deleted: [u64; WRITERS as usize],
     clock: i64,
 }
 
-/// What a check found.
+/// The sample counts of a successful check.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Found {
-    /// Samples that had to be there, and were.
+    /// Samples that were required and present.
     pub kept: u64,
-    /// Samples that were there and did not have to be: not acknowledged, or not yet dropped.
+    /// Samples that were present but not required: unacknowledged, or not yet dropped.
     pub other: u64,
 }
 
 impl Told {
-    /// Takes note.
+    /// Updates the expected state with an event.
     pub fn hear(&mut self, said: &Said) {
         match *said {
             Said::Sending(writer, number) => self.sent[writer as usize] = number,
@@ -239,7 +241,7 @@ impl Told {
         }
     }
 
-    /// Where each writer goes on.
+    /// Returns the sample number at which each writer continues.
     pub fn next(&self) -> [u64; WRITERS as usize] {
         self.sent
     }
@@ -258,9 +260,10 @@ impl Told {
         in_time && !(number % LANES == DELETED_LANE && number < self.deleting[writer as usize])
     }
 
-    /// Opens the data directory and compares.
+    /// Opens the data directory and compares it with the expected state.
     ///
     /// # Errors
+    ///
     /// Names the first sample that is missing, wrong, deleted, or was never sent.
     pub fn check(&self, dir: &Path) -> Result<Found> {
         let engine = Engine::open(crash_options(dir, StepHook::default()), &mut Registry::default());

@@ -1,4 +1,4 @@
-//! The HTTP API as a client sees it, Saturn's and Prometheus's alike.
+//! A test client for the HTTP API of Saturn and Prometheus.
 
 use std::time::Duration;
 
@@ -7,36 +7,36 @@ use serde_json::Value;
 
 use crate::remote_write::{Series, compress, encode};
 
-/// How long a client waits for an answer.
+/// Timeout of a request.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
 /// How long a client waits for a connection.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
-/// An HTTP answer of any kind.
+/// An HTTP response with any status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
     /// The status code.
     pub status: u16,
     /// The body.
     pub text: String,
-    /// How long the sender should wait, if the answer says so.
+    /// The value of the `Retry-After` header, if there is one.
     pub retry_after: Option<Duration>,
 }
 
-/// A successful answer to a query.
+/// The result of a successful query.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
     /// `vector`, `matrix`, `scalar` or `string`.
     pub result_type: String,
     /// The result as JSON.
     pub result: Value,
-    /// What the server warned of, an incomplete answer among it.
+    /// The server's warnings, such as that the result is incomplete.
     pub warnings: Vec<String>,
 }
 
 impl Answer {
-    /// Reads Prometheus's envelope of a query.
+    /// Parses Prometheus's JSON envelope of a query.
     pub fn parse(text: &str) -> Result<Self> {
         let envelope: Value = serde_json::from_str(text).with_context(|| text.to_owned())?;
         ensure!(envelope["status"] == "success", "the query failed: {text}");
@@ -51,13 +51,13 @@ impl Answer {
         })
     }
 
-    /// This answer, if it came without warnings.
+    /// Returns this result, or fails if it has warnings.
     pub fn complete(self) -> Result<Self> {
         ensure!(self.warnings.is_empty(), "the answer has warnings: {:?}", self.warnings);
         Ok(self)
     }
 
-    /// Whether there is nothing in it.
+    /// Returns whether the result has no series.
     pub fn is_empty(&self) -> bool {
         self.result.as_array().is_some_and(Vec::is_empty)
     }
@@ -78,7 +78,7 @@ impl Answer {
     }
 }
 
-/// A server, and the tenant that a client speaks for.
+/// A client for one server and, optionally, one tenant.
 #[derive(Debug, Clone)]
 pub struct Endpoint {
     client: reqwest::Client,
@@ -93,7 +93,7 @@ impl Endpoint {
             .no_proxy()
             .timeout(ANSWER_LIMIT)
             .connect_timeout(CONNECT_LIMIT)
-            // Reading those of the system takes longer than a request.
+            // Loading the system's certificates takes longer than a request.
             .tls_certs_only([])
             .build();
         let client = client.expect("a client without TLS needs nothing that could fail");
@@ -120,7 +120,7 @@ impl Endpoint {
         })
     }
 
-    /// Sends a request and reads the answer, whatever its status.
+    /// Sends a request and reads the response, whatever its status.
     pub async fn send(&self, request: reqwest::RequestBuilder) -> Result<Reply> {
         let response = request.send().await?;
         let status = response.status().as_u16();
@@ -180,7 +180,7 @@ impl Endpoint {
         self.send(self.write_request(body)?).await
     }
 
-    /// The same, not sent yet.
+    /// Builds the request for a compressed body without sending it.
     pub fn write_request(&self, body: impl Into<reqwest::Body>) -> Result<reqwest::RequestBuilder> {
         Ok(remote_write_request(self.request("POST", "/api/v1/write")?).body(body))
     }

@@ -1,4 +1,5 @@
-//! The stored data of one format version: three data directories, an archive, an agent's spool, and the responses that the version gave.
+//! Compatibility fixtures: the stored data of one format version (three data directories, an archive and an
+//! agent's spool), and the responses that the version gave.
 //!
 //! `make fixture` writes one with the binaries of that version, and `tests/it/compatibility/` opens all of them. Nothing in a fixture
 //! expires, so the tests give the same result in later years.
@@ -20,11 +21,11 @@ use crate::{Agent, Cluster, ClusterOptions, Endpoint, Tolerance, eventually, fre
 pub const TENANT: &str = "shop";
 /// The tenant whose samples are downsampled on the nodes, and raw only in the archive.
 const OLD_TENANT: &str = "old";
-/// The file with the [`Contents`] of a fixture.
+/// The file with the [`FixtureContents`].
 pub const CONTENTS: &str = "contents.json";
 const MINUTE: i64 = 60_000;
 const DAY: i64 = 1440 * MINUTE;
-/// A release waits for its production timers.
+/// Timeout of waits. A release build uses the production timers, so they are long.
 const LIMIT: Duration = Duration::from_secs(300);
 const NODES: usize = 3;
 
@@ -35,7 +36,7 @@ pub struct Recorded {
     pub tenant: String,
     /// The path with its query string.
     pub path: String,
-    /// The body: JSON, or a text.
+    /// The body: JSON, or a string.
     pub response: Value,
     /// Whether a cluster that is restored from the archive gives it too.
     pub is_archived: bool,
@@ -48,7 +49,7 @@ pub struct Contents {
     pub recorded: Vec<Recorded>,
     /// An API key that may read [`TENANT`].
     pub key: String,
-    /// One that was revoked.
+    /// An API key that was revoked.
     pub revoked_key: String,
     /// The time of the last of the samples in the spool.
     pub spooled_ms: i64,
@@ -56,7 +57,7 @@ pub struct Contents {
     pub spooled_sum: f64,
 }
 
-/// The options of a cluster whose archive and its key are in `folder`.
+/// Returns the options of a cluster whose archive and archive key are in `dir`.
 pub fn options(folder: &Path) -> Result<ClusterOptions> {
     let key = folder.join("archive.key");
     std::fs::write(&key, "the secret of an archive under test")?;
@@ -71,7 +72,7 @@ pub fn options(folder: &Path) -> Result<ClusterOptions> {
     Ok(ClusterOptions { nodes: NODES, with_secret: true, extra_args, ..ClusterOptions::default() })
 }
 
-/// The data directories in a fixture's folder.
+/// Returns the data directories in a fixture's directory.
 pub fn data_dirs(folder: &Path) -> Vec<PathBuf> {
     (1..=NODES).map(|number| folder.join(format!("node-{number}"))).collect()
 }
@@ -83,7 +84,7 @@ pub fn agent_config(url: &str) -> Value {
     }})
 }
 
-/// Sends a GET request as the operator, and returns the body of the response: JSON, or a text.
+/// Sends a GET request as the operator, and returns the body of the response: JSON, or a string.
 pub async fn get(cluster: &Cluster, index: usize, tenant: &str, path: &str) -> Result<Value> {
     let endpoint = cluster.endpoint(index, tenant);
     let reply = endpoint
@@ -281,7 +282,7 @@ async fn write_spool(folder: &Path, first_ms: i64) -> Result<(i64, f64)> {
     Ok((first_ms + 10 * MINUTE, 110.0))
 }
 
-/// The name of the fixture for the formats of a cluster, whose nodes this kills.
+/// Kills the cluster's nodes, and returns the name of the fixture for its format versions.
 pub fn stop_and_name(cluster: &mut Cluster) -> Result<String> {
     let history = cluster.saturnctl(0, &["ring", "history"])?;
     let (_, level) = history.rsplit_once("metadata level ").context("the history names no metadata level")?;
@@ -293,7 +294,7 @@ pub fn stop_and_name(cluster: &mut Cluster) -> Result<String> {
     Ok(format!("storage-{}-metadata-{level}.tar.gz", stats["formatVersion"]))
 }
 
-/// Writes the fixture of the binaries under test into the folder `out`, and returns its file.
+/// Writes the fixture of the binaries under test into the directory `out`, and returns its file.
 pub async fn write(out: &Path) -> Result<PathBuf> {
     let work = tempfile::tempdir()?;
     let (folder, first_ms) = (work.path(), (now_ms() / DAY - 10) * DAY);

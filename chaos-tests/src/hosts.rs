@@ -1,4 +1,4 @@
-//! What the servers of a test run on, and how it fails: ports, packets and names, clocks and disks, power.
+//! The environment of the test servers and its fault injection: ports, packets, DNS, clocks, disks and power.
 
 pub(crate) mod faults;
 mod mounts;

@@ -1,26 +1,27 @@
-//! Whole-cluster tests: this library starts real processes and knows what they must keep; the tests are in
-//! `tests/it/`.
+//! The harness of the black-box tests: it starts real processes, injects faults, and checks what they must
+//! preserve. The tests are in `tests/it/`.
 //!
-//! * [`Cluster`]: `saturn` processes on loopback, which can be killed, stopped and restarted.
-//! * [`Agent`]: a `saturn-agent`.
-//! * [`Prometheus`], [`NodeExporter`]: the peers that the answers are compared with.
-//! * [`Exporter`]: the metrics that the compliance queries ask for, or others.
-//! * [`PowerCutDisk`]: a disk that loses everything unsynced.
-//! * [`Faults`]: clocks that jump and disks that fail, in servers that run.
-//! * [`PrivateNetwork`]: packets between nodes that are lost, and names that lead where the test says.
-//! * [`Endpoint`], [`Answer`]: the HTTP API as a client sees it, and [`compare`] for two answers.
-//! * [`crash`]: the load and the check of the storage engine's crash tests.
-//! * [`fixture`]: the stored data of a release, which later versions must open.
-//! * [`remote_write`]: requests, right and wrong ones.
-//! * [`Writer`], [`History`]: load whose samples say who sent them, and the check that all acked ones are there.
-//! * [`Reader`]: asks for all of them meanwhile, and believes an answer that calls itself complete.
-//! * [`scenarios`]: what faults cost a cluster under load; [`abuse`]: what clients without manners cost a node;
-//!   [`excess`]: what becomes of ten times the load.
-//! * [`write_table`]: what was measured, into the documentation.
-//! * [`placement`]: what shards that move come to.
+//! - [`Cluster`]: `saturn` processes on loopback, which can be killed, stopped and restarted.
+//! - [`Agent`]: a `saturn-agent`.
+//! - [`Prometheus`], [`NodeExporter`]: the reference servers that results are compared with.
+//! - [`Exporter`]: serves the metrics of the compliance queries, or custom ones.
+//! - [`PowerCutDisk`]: a disk that loses everything unsynced.
+//! - [`Faults`]: clock jumps and disk failures in running servers.
+//! - [`PrivateNetwork`]: packet loss between nodes, and DNS under the test's control.
+//! - [`Endpoint`], [`QueryResponse`]: a client for the HTTP API. [`compare`] compares two query results.
+//! - [`crash`]: the workload and the check of the storage engine's crash tests.
+//! - [`fixture`]: the stored data of a release, which later versions must open.
+//! - [`remote_write`]: an encoder for valid and invalid requests.
+//! - [`Writer`], [`History`]: write load with traceable samples, and the check that all acknowledged ones
+//!   exist.
+//! - [`Reader`]: queries during the load, and checks that results without warnings are complete.
+//! - [`scenarios`], [`abuse`], [`excess`]: measure the impact of faults, of misbehaving clients, and of
+//!   overload.
+//! - [`write_table`]: writes measurements into the documentation.
+//! - [`placement`]: waits for shard moves and checks their outcome.
 //!
-//! Everything listens on loopback only. Every wait has a limit and polls; nothing sleeps for a fixed time.
-//! A value of any type here that owns a process ends it when it is dropped, by its process id.
+//! Everything listens on loopback only. Every wait has a limit and polls; nothing sleeps for a fixed time. A
+//! value of any type here that owns a process ends it when it is dropped, by its process id.
 
 mod answers;
 pub mod crash;

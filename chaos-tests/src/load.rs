@@ -1,4 +1,4 @@
-//! Clients whose samples say who sent them, and the check that none of the acknowledged ones is missing.
+//! Write and read load with traceable samples, and the check that no acknowledged sample is missing.
 
 pub(crate) mod history;
 pub(crate) mod reader;

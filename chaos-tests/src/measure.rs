@@ -1,4 +1,4 @@
-//! What faults and abuse cost a cluster, measured for the documentation.
+//! Measurements of the impact of faults, misbehaving clients and overload, for the documentation.
 
 pub mod abuse;
 pub mod excess;

@@ -1,4 +1,4 @@
-//! What shards that move come to.
+//! Test helpers that wait for shard moves and deletions, and inspect the resulting placement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ const MOVES_LIMIT: Duration = Duration::from_secs(120);
 /// How long it may take until deletions are known to be done.
 const DELETIONS_LIMIT: Duration = Duration::from_secs(60);
 
-/// Waits until [`check_settled`] finds nothing.
+/// Waits until [`check_settled`] succeeds.
 pub async fn settled(cluster: &Cluster, ask: usize, owners: &[usize]) -> Result<BTreeMap<String, usize>> {
     eventually("the shards have moved", MOVES_LIMIT, async || {
         check_settled(cluster, ask, owners).await.map(Some)
@@ -21,8 +21,8 @@ pub async fn settled(cluster: &Cluster, ask: usize, owners: &[usize]) -> Result<
     .await
 }
 
-/// Fails unless nothing is left to move, as the node at `ask` sees it, and the nodes at these indexes, and no others,
-/// own shards. Returns how many each owns.
+/// Fails unless no move is left, as node `via` sees it, and exactly the nodes at `owners` own shards. Returns
+/// how many each owns.
 pub async fn check_settled(
     cluster: &Cluster,
     ask: usize,
@@ -43,7 +43,7 @@ pub async fn check_settled(
     Ok(owned)
 }
 
-/// Waits until all nodes are known to have done all deletions, as the node at `ask` sees it.
+/// Waits until all nodes are known to have applied all deletions, as node `via` sees it.
 pub async fn settled_deletions(cluster: &Cluster, ask: usize) -> Result<()> {
     eventually("all are known to have deleted", DELETIONS_LIMIT, async || {
         let shards = Endpoint::plain(&cluster.url(ask)).data("/api/v1/status/shards", &[]).await?;
@@ -54,7 +54,7 @@ pub async fn settled_deletions(cluster: &Cluster, ask: usize) -> Result<()> {
     .await
 }
 
-/// Waits until the nodes of every shard's slots, which are among these, hold the same.
+/// Waits until the replicas of every shard are equal. They must all be among the nodes at `alive`.
 pub async fn equal_replicas(cluster: &Cluster, alive: &[usize]) -> Result<()> {
     eventually("the replicas of all shards are equal", MOVES_LIMIT, async || {
         let mut digests: BTreeMap<(u64, String), String> = BTreeMap::new();
@@ -79,13 +79,13 @@ pub async fn equal_replicas(cluster: &Cluster, alive: &[usize]) -> Result<()> {
     .await
 }
 
-/// The index of the node that leads the member list, as the node at `ask` sees it.
+/// Returns the index of the leader of the member list, as node `via` sees it.
 pub async fn member_list_leader(cluster: &Cluster, ask: usize) -> Result<usize> {
     let status = Endpoint::plain(&cluster.url(ask)).data("/api/v1/status/ring", &[]).await?;
     index_of(cluster, &status["leader"])
 }
 
-/// The indexes of the nodes that vote on the member list, as the node at `ask` sees it.
+/// Returns the indexes of the metadata voters, as node `via` sees them.
 pub async fn metadata_voters(cluster: &Cluster, ask: usize) -> Result<BTreeSet<usize>> {
     let status = Endpoint::plain(&cluster.url(ask)).data("/api/v1/status/ring", &[]).await?;
     status["metadataVoters"]
@@ -96,8 +96,7 @@ pub async fn metadata_voters(cluster: &Cluster, ask: usize) -> Result<BTreeSet<u
         .collect()
 }
 
-/// The indexes of the nodes that lead the shards' groups, as the node at `ask` sees it: of all that it takes part in,
-/// by shard.
+/// Returns the indexes of the leaders of the shard groups in which node `via` takes part, in shard order.
 pub async fn shard_leaders(cluster: &Cluster, ask: usize) -> Result<Vec<usize>> {
     let shards = Endpoint::plain(&cluster.url(ask)).data("/api/v1/status/shards", &[]).await?;
     let leaders = shards.as_array().context("shards")?.iter().map(|shard| &shard["leader"]);

@@ -1,5 +1,5 @@
-//! Remote-write requests, right and wrong ones, encoded by hand: an encoder of its own finds what a shared
-//! one would get wrong twice.
+//! A hand-written encoder for valid and invalid remote-write requests. It is independent of Saturn's own
+//! code, so that a shared bug cannot cancel out.
 //!
 //! Field numbers: Prometheus Remote-Write specifications 1.0 and 2.0, "Protobuf messages".
 
@@ -16,7 +16,7 @@ pub struct Series {
 }
 
 impl Series {
-    /// A series whose labels are sent as they stand here.
+    /// Creates a series whose labels are sent exactly as given.
     pub fn new(labels: &[(&str, &str)], samples: &[(i64, f64)]) -> Self {
         let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         Self { labels, samples: samples.to_vec() }
@@ -58,10 +58,10 @@ pub fn put_series(request: &mut Vec<u8>, labels: &[u8], samples: &[(i64, f64)]) 
     put_bytes(request, 1, &message);
 }
 
-/// One series of a request of version 2; texts are numbers of symbols.
+/// One series of a remote-write 2.0 request. Strings are given as symbol numbers.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Series2 {
-    /// Names and values, in turn.
+    /// References to label names and values, alternating.
     pub labels_refs: Vec<u32>,
     /// Timestamps in milliseconds, and values.
     pub samples: Vec<(i64, f64)>,
@@ -117,14 +117,14 @@ pub fn encode2(symbols: &[&str], series: &[Series2]) -> Vec<u8> {
     request
 }
 
-/// A native histogram with positive buckets, of whole numbers or of doubles.
+/// A native histogram with positive buckets, with integer or float counts.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NativeHistogram {
     /// Milliseconds.
     pub timestamp_ms: i64,
     /// Resolution, or -53 for custom bounds.
     pub schema: i64,
-    /// Whether the counts are sent as whole numbers.
+    /// Whether the counts are sent as integers.
     pub whole: bool,
     /// All observations.
     pub count: f64,
@@ -153,7 +153,7 @@ pub fn put_histograms(
     let labels: Vec<(String, String)> =
         labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     put_series(&mut series, &encode_labels(&labels), samples);
-    // Field number and length go: they come again, with the histograms.
+    // Strip the tag and the length, which are written again after the histograms are added.
     let mut message = series[1..].to_vec();
     while message.remove(0) >= 0x80 {}
     for histogram in histograms {
@@ -219,7 +219,7 @@ pub fn compress(request: &[u8]) -> Vec<u8> {
     snap::raw::Encoder::new().compress_vec(request).expect("requests of tests are far below 4 GiB")
 }
 
-/// A snappy block that claims to hold `length` bytes and holds next to none.
+/// Returns a snappy block whose header claims `length` bytes, but which holds only one.
 pub fn snappy_claiming(length: u64) -> Vec<u8> {
     let mut body = Vec::with_capacity(VARINT_BYTES_MAX + 2);
     put_varint(&mut body, length);

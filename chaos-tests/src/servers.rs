@@ -1,4 +1,5 @@
-//! The processes of a test: clusters of `saturn`, and the peers that their answers are compared with.
+//! The processes of a test: clusters of `saturn`, the agent, and the reference servers that results are
+//! compared with.
 
 pub(crate) mod agent;
 pub(crate) mod binaries;

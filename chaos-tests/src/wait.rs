@@ -1,4 +1,4 @@
-//! Waiting with a limit.
+//! Polling with a timeout, for tests that wait for a condition.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -8,8 +8,8 @@ use anyhow::{Result, bail};
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Probes until there is an answer. An error of the probe counts as "not yet", and is told when the limit
-/// is reached.
+/// Calls `probe` until it returns a value. An error of the probe counts as "not yet", and the last one is
+/// reported on timeout.
 pub async fn eventually<T>(
     what: &str,
     limit: Duration,

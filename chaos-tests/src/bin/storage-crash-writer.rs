@@ -1,7 +1,7 @@
-//! Writes to a storage engine until it is killed, and says what it does, one line each. See `crash.rs`.
+//! Writes to a storage engine until it is killed, and prints one line for each event. See `crash.rs`.
 //!
-//! `storage-crash-writer DIR FROM,FROM,FROM [STEP TIMES]`: where each writer starts, and the named step at which the
-//! process stands still when it comes there for the given time.
+//! `storage-crash-writer DIR FROM,FROM,FROM [STEP TIMES]`: FROM is each writer's first sample number. The
+//! process hangs when it reaches the failpoint STEP for the TIMES-th time.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -37,10 +37,10 @@ fn main() -> Result<()> {
     outcome
 }
 
-/// A line is out when this returns: what was said is known even if the process is killed now.
+/// Prints and flushes an event, so that the test has it even if the process is killed now.
 fn say(said: &Said) {
     let line = format!("{said}\n");
-    // Who does not listen any more has cut the power, and is about to end this process.
+    // If the test has stopped reading, it has cut the power and is about to kill this process.
     let _ = std::io::stdout().lock().write_all(line.as_bytes());
     let _ = std::io::stdout().flush();
 }
@@ -66,7 +66,7 @@ fn run(dir: &Path, from: &[u64], stop: Option<(String, u32)>) -> Result<()> {
         threads.push(std::thread::spawn(move || write(&engine, writer, number, &sent[writer as usize])));
     }
     threads.push(std::thread::spawn(move || maintain(&engine, &sent)));
-    // All of them go on for ever; the first that ends ends the process.
+    // All threads run forever. If one ends, so does the process.
     loop {
         if let Some(ended) = threads.iter().position(std::thread::JoinHandle::is_finished) {
             return threads.swap_remove(ended).join().expect("no thread panics");
@@ -104,10 +104,10 @@ fn write(engine: &Engine, writer: u32, from: u64, sent: &AtomicU64) -> Result<()
     }
 }
 
-/// Stores the samples with these numbers by the door for replicas.
+/// Stores the samples with these numbers through the import path of replicas.
 fn import(engine: &Engine, writer: u32, numbers: std::ops::Range<u64>) -> Result<()> {
     let temporary = tempfile::tempdir()?;
-    // What another engine gives out is what this one takes.
+    // Export the samples from a second engine, and import them into this one.
     let other = Engine::open(crash_options(temporary.path(), StepHook::default()), &mut Registry::default())?;
     let batches = batches(writer, numbers);
     let shards: Vec<ShardId> = batches.iter().map(|batch| batch.shard).collect();
@@ -122,7 +122,7 @@ fn import(engine: &Engine, writer: u32, numbers: std::ops::Range<u64>) -> Result
     Ok(())
 }
 
-/// Gives the engine a shard that nobody asks for, and drops it.
+/// Creates a shard that the check does not read, and drops it again.
 fn come_and_go(engine: &Engine, time: i64) -> Result<()> {
     let sample = CrashSample::of(0, 0);
     let mut batch = ShardBatch::new(sample.tenant.clone(), ShardId(u16::MAX));

@@ -1,4 +1,4 @@
-//! A server whose clock jumps, and whose disk fails, when a test says so.
+//! Clock and disk fault injection for a running server.
 //!
 //! `faults.c` is preloaded into the server; it reads the faults in force from a file that both have open.
 
@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
-/// What fails now; all zeros: nothing. The same fields, in the same order, stand in `faults.c`.
+/// The active faults. All zeros means none. `faults.c` has the same fields in the same order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// By how much the clock is ahead.
+    /// How far the clock is ahead.
     pub clock_ahead_ms: i64,
-    /// The error of writes to the data directory.
+    /// The errno of writes to the data directory.
     pub write_errno: i64,
-    /// The error of fsync there.
+    /// The errno of fsync in the data directory.
     pub sync_errno: i64,
-    /// How long fsync there takes longer.
+    /// Extra latency of fsync in the data directory.
     pub sync_ms: i64,
 }
 
@@ -30,7 +30,7 @@ impl Faults {
         Self { clock_ahead_ms: sign * ahead_ms, ..Self::default() }
     }
 
-    /// A disk that takes no writes.
+    /// A disk that fails all writes with `errno`.
     pub fn no_writes(errno: i32) -> Self {
         Self { write_errno: errno.into(), ..Self::default() }
     }
@@ -41,7 +41,7 @@ impl Faults {
     }
 }
 
-/// The faults of one server.
+/// The control file that holds the faults of one server.
 #[derive(Debug)]
 pub(crate) struct FaultSwitch {
     path: PathBuf,
@@ -49,7 +49,7 @@ pub(crate) struct FaultSwitch {
 }
 
 impl FaultSwitch {
-    /// Without faults.
+    /// Creates the file without any faults.
     pub(crate) fn create(path: PathBuf) -> Result<Self> {
         let file = File::create_new(&path).with_context(|| path.display().to_string())?;
         let switch = Self { path, file };
@@ -61,13 +61,13 @@ impl FaultSwitch {
         Ok(self.file.write_all_at(&faults.to_bytes(), 0)?)
     }
 
-    /// Lets a server have these faults in its data directory.
+    /// Configures a server's command to preload the library and to read this file.
     pub(crate) fn apply(&self, library: &Path, data_dir: &Path, command: &mut Command) {
         command.env("LD_PRELOAD", library).env("FAULTS_FILE", &self.path).env("FAULTS_DATA_DIR", data_dir);
     }
 }
 
-/// Compiles the library into a folder.
+/// Compiles the library into a directory.
 pub(crate) fn compile(folder: &Path) -> Result<PathBuf> {
     let (source, library) = (folder.join("faults.c"), folder.join("libfaults.so"));
     std::fs::write(&source, include_str!("faults.c"))?;

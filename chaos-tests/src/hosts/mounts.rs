@@ -1,5 +1,6 @@
-//! A mount namespace of the test's own. A new namespace copies all mounts of its parent and keeps their file systems alive, so a disk that
-//! one test mounts in the shared namespace could not be unmounted while another test runs in a copy.
+//! Private mount namespaces for tests. A new namespace copies all mounts of its parent and keeps their file
+//! systems alive, so a disk that one test mounts in the shared namespace could not be unmounted while another
+//! test runs in a copy.
 
 use std::cell::Cell;
 use std::io;
@@ -11,7 +12,8 @@ thread_local! {
     static IS_PRIVATE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Moves the calling thread, and all that it starts from now on, unless it has moved already. Needs root.
+/// Moves the calling thread, and all that it starts from now on, into a private namespace, unless it is in
+/// one already. Needs root.
 pub(crate) fn enter_private_mounts() -> Result<()> {
     if IS_PRIVATE.replace(true) {
         return Ok(());

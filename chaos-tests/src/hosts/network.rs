@@ -1,4 +1,4 @@
-//! A network of the test's own, on which packets between nodes can be dropped and names resolve as the test says.
+//! A private network for a test, with packet loss between nodes and its own DNS server.
 //!
 //! [`PrivateNetwork::enter`] moves the calling thread, and all that it starts, into new namespaces for network and mounts:
 //! loopback there belongs to the test alone. It needs root.
@@ -17,7 +17,7 @@ use super::mounts::enter_private_mounts;
 /// Where the test's name server listens.
 const NAME_SERVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
 
-/// Drops packets where they arrive: a sender that is refused would notice.
+/// The nftables rules. They drop packets on arrival, because the source would notice a drop on output.
 const RULES: &str = "
 table inet faults {
     set cut { type ipv4_addr . ipv4_addr; }
@@ -30,7 +30,7 @@ table inet faults {
 }
 ";
 
-/// See the module's description.
+/// The test's own network namespace, with control over the packets between nodes.
 #[derive(Debug)]
 pub struct PrivateNetwork(());
 
@@ -57,7 +57,7 @@ impl PrivateNetwork {
         Ok(network)
     }
 
-    /// Drops what one node sends to another, and not what comes back.
+    /// Drops the packets from one node to another, but not those in the other direction.
     pub fn cut(&self, from: usize, to: usize) -> Result<()> {
         let (from, to) = (Self::address(from), Self::address(to));
         self.nft(&format!("add element inet faults cut {{ {from} . {to} }}"))
@@ -71,18 +71,18 @@ impl PrivateNetwork {
         })
     }
 
-    /// Drops so many percent of all packets between nodes.
+    /// Drops `percent` percent of all packets between nodes.
     pub fn lose(&self, percent: u32) -> Result<()> {
         let between = "ip saddr 127.0.1.0/24 ip daddr 127.0.1.0/24";
         self.nft(&format!("add rule inet faults lossy {between} numgen random mod 100 < {percent} drop"))
     }
 
-    /// Nothing is dropped any more.
+    /// Stops dropping packets.
     pub fn heal(&self) -> Result<()> {
         self.nft("flush set inet faults cut\nflush chain inet faults lossy")
     }
 
-    /// From now on names are looked up at a server of the test's.
+    /// Starts a DNS server, and makes it the resolver of this namespace.
     pub fn serve_names(&self, folder: &Path) -> Result<NameServer> {
         let file = folder.join("resolv.conf");
         std::fs::write(&file, format!("nameserver {NAME_SERVER}\noptions timeout:2 attempts:1\n"))?;
@@ -106,7 +106,7 @@ impl PrivateNetwork {
     }
 }
 
-/// Answers every question for an address with the same list.
+/// A DNS server that answers every address query with the same list.
 #[derive(Debug, Clone)]
 pub struct NameServer(Arc<Mutex<Vec<Ipv4Addr>>>);
 
@@ -119,7 +119,7 @@ impl NameServer {
             let mut question = [0; 512];
             while let Ok((length, from)) = socket.recv_from(&mut question) {
                 let addresses = answers.lock().expect("nobody panics with it").clone();
-                // An empty list is a server that does not answer.
+                // With an empty list, the server does not respond.
                 if !addresses.is_empty() {
                     let _ = socket.send_to(&answer(&question[..length], &addresses), from);
                 }
@@ -128,13 +128,13 @@ impl NameServer {
         Ok(server)
     }
 
-    /// What names lead to from now on, in this order; none: the server is silent.
+    /// Sets the addresses that all names resolve to, in this order. With none, the server does not respond.
     pub fn set(&self, addresses: Vec<Ipv4Addr>) {
         *self.0.lock().expect("nobody panics with it") = addresses;
     }
 }
 
-/// An answer of the name service (RFC 1035) to a question with one name.
+/// Builds the DNS response (RFC 1035) to a query with one name.
 fn answer(question: &[u8], addresses: &[Ipv4Addr]) -> Vec<u8> {
     let name_end = question.iter().skip(12).position(|byte| *byte == 0).map_or(question.len(), |at| 13 + at);
     let question_end = (name_end + 4).min(question.len());
@@ -142,7 +142,7 @@ fn answer(question: &[u8], addresses: &[Ipv4Addr]) -> Vec<u8> {
     let addresses = if is_for_ipv4 { addresses } else { &[] };
     let count = u16::try_from(addresses.len()).expect("a short list");
     let mut answer = question[..2].to_vec();
-    // An answer without an error, to one question.
+    // Header of a response without an error, with one question.
     answer.extend_from_slice(&[0x81, 0x80, 0, 1]);
     answer.extend_from_slice(&count.to_be_bytes());
     answer.extend_from_slice(&[0; 4]);

@@ -1,4 +1,4 @@
-//! Ports that a node can have back after it was killed.
+//! Allocates ports that a node can bind again after it was killed.
 //!
 //! The kernel hands out ports from 32768 upwards to outgoing connections, so a port from there may be
 //! taken while its node is down. These are from below. Each test that nextest runs at the same time has a range of its own.

@@ -1,4 +1,4 @@
-//! A disk that loses everything unsynced: a power cut without the power.
+//! A simulated power cut: a disk that loses everything that was not synced.
 //!
 //! An ext4 file system in a file, mounted through a loop device. `EXT4_IOC_SHUTDOWN` without a flush of the
 //! journal drops every write that was not synced, at once: later writes fail with EIO, and after the next
@@ -37,8 +37,8 @@ pub struct PowerCutDisk {
 }
 
 impl PowerCutDisk {
-    /// Makes and mounts a disk; its image and mount point are in `folder`, with `name` in theirs. The mount is visible only to
-    /// the calling thread and to the threads and processes that it starts later.
+    /// Creates and mounts a disk. Its image and mount point are in `dir` and are named after `name`. The
+    /// mount is visible only to the calling thread and to the threads and processes that it starts later.
     pub fn create(folder: &Path, name: &str) -> Result<Self> {
         let hint =
             "power-cut tests mount a loop device: run them as root on a host with loop devices and e2fsprogs";
@@ -83,7 +83,7 @@ impl PowerCutDisk {
         Ok(std::fs::remove_file(self.mount_point.join("ballast"))?)
     }
 
-    /// The power is back: mounts the disk again, which replays its journal. No process may use it.
+    /// Restores the power: mounts the disk again, which replays its journal. No process may be using it.
     pub async fn remount(&self) -> Result<()> {
         eventually("unmount", UNMOUNT_LIMIT, async || self.unmount().map(Some)).await?;
         self.mount()

@@ -1,7 +1,7 @@
-//! What a writer sent and what became of it, and the check of the database against it.
+//! The history of a writer's samples and their outcomes, and the check of the database against it.
 //!
-//! Every value says who sent it and when: the writer's number and a sequence number in one integer that
-//! a float holds exactly. So a sample that comes back wrong tells where it came from.
+//! Every value encodes the writer's number and a sequence number in one integer that a float holds exactly.
+//! So a wrong sample can be traced to its origin.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,21 +17,21 @@ pub(crate) const WRITER_METRIC: &str = "saturn_test_writer_sample";
 /// Bits of a value that hold the sequence number; the writer's number is above. Together below 2^53.
 const SEQUENCE_BITS: u32 = 32;
 
-/// Findings that an error shows of each kind.
+/// Maximum number of findings of each kind that an error shows.
 const SHOWN_MAX: usize = 5;
 
-/// What the writer knows of a sample.
+/// The outcome of writing a sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The answer was 2xx: the sample must be there.
+    /// The response was 2xx, so the sample must exist.
     Acked,
-    /// There was no answer, or an error: the sample may be there.
+    /// There was no response, or an error, so the sample may exist.
     Unknown,
-    /// No byte of it was sent: the sample must not be there.
+    /// No byte was sent, so the sample must not exist.
     NotSent,
 }
 
-/// One sample that a writer made.
+/// One sample that a writer generated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sent {
     pub(crate) lane: u32,
@@ -40,26 +40,26 @@ pub(crate) struct Sent {
     pub(crate) outcome: Outcome,
 }
 
-/// Everything that one writer made.
+/// All samples that one writer generated.
 #[derive(Debug, Clone)]
 pub struct History {
     writer: u32,
     sent: Vec<Sent>,
 }
 
-/// The database compared with a history. Each list holds one text a finding.
+/// The differences between the database and a history. Each list has one description per finding.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// Acked, and not there.
+    /// Samples that were acknowledged but do not exist.
     pub missing: Vec<String>,
-    /// There, with another value than was sent.
+    /// Samples that have another value than was sent.
     pub changed: Vec<String>,
-    /// There, and never sent.
+    /// Samples that exist but were never sent.
     pub phantom: Vec<String>,
 }
 
 impl Verdict {
-    /// Fails when there is a finding.
+    /// Fails if there is any finding.
     pub fn clean(&self) -> Result<()> {
         let kinds =
             [("acked but missing", &self.missing), ("changed", &self.changed), ("never sent", &self.phantom)];
@@ -76,7 +76,7 @@ impl Verdict {
     }
 }
 
-/// The longest time between two moments, in ascending order, within a span of time.
+/// Returns the longest gap between ascending timestamps within a time range.
 pub(crate) fn longest_gap(moments: impl Iterator<Item = i64>, from_ms: i64, until_ms: i64) -> Duration {
     let (mut last, mut longest) = (from_ms, 0);
     for moment in moments.filter(|moment| (from_ms..until_ms).contains(moment)).chain([until_ms]) {
@@ -101,19 +101,19 @@ impl History {
         self.sent.iter().filter(|sent| sent.outcome == outcome).count()
     }
 
-    /// Reads everything of this writer through `endpoint` and compares; the answer must be complete.
+    /// Reads all samples of this writer through `endpoint` and compares them. The result must be complete.
     pub async fn check(&self, endpoint: &Endpoint) -> Result<()> {
         let verdict = self.compare(endpoint).await?;
         verdict.clean().with_context(|| format!("writer {} through {}", self.writer, endpoint.url()))
     }
 
-    /// What [`History::check`] finds.
+    /// Returns the discrepancies on which [`History::check`] would fail.
     pub async fn compare(&self, endpoint: &Endpoint) -> Result<Verdict> {
         let answer = self.read(endpoint).await?.complete()?;
         Ok(self.judge(&found_samples(&answer)?))
     }
 
-    /// The longest time between two samples that were acked, within a span of time.
+    /// Returns the longest time between two acknowledged samples within a time range.
     pub fn longest_gap(&self, from_ms: i64, until_ms: i64) -> Duration {
         let acked = self.sent.iter().filter(|sent| sent.outcome == Outcome::Acked);
         longest_gap(acked.map(|sent| sent.timestamp_ms), from_ms, until_ms)
@@ -130,7 +130,7 @@ impl History {
         endpoint.query(&query, last_ms + 1000).await
     }
 
-    /// Compares with what was found, by lane and time.
+    /// Compares the history with the samples found, which are keyed by lane and timestamp.
     fn judge(&self, found: &HashMap<(u32, i64), f64>) -> Verdict {
         let mut verdict = Verdict::default();
         let mut left = found.clone();
@@ -154,7 +154,7 @@ impl History {
     }
 }
 
-/// The samples of an answer, by lane and time.
+/// Returns the samples of a result, by lane and timestamp.
 fn found_samples(answer: &Answer) -> Result<HashMap<(u32, i64), f64>> {
     let mut found = HashMap::new();
     for series in answer.series() {

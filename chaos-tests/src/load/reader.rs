@@ -1,4 +1,4 @@
-//! Asks while others write, and believes an answer that calls itself complete.
+//! Read load, which checks that a result without warnings contains all acknowledged samples.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,13 +10,13 @@ use tokio::task::JoinHandle;
 use crate::load::history::{WRITER_METRIC, longest_gap};
 use crate::{Endpoint, now_ms};
 
-/// A task that asks for the number of all samples again and again, and remembers the first complete answer that lacks
-/// some of those that were acked before the question.
+/// A task that repeatedly queries the number of all samples. It fails at the first complete result that lacks
+/// samples that were acknowledged before the query.
 #[derive(Debug)]
 pub struct Reader {
     stop: Arc<AtomicBool>,
     complete: Arc<AtomicUsize>,
-    /// When there was an answer, complete or not.
+    /// The times of all results, complete or not.
     answered: Arc<Mutex<Vec<i64>>>,
     task: JoinHandle<Result<()>>,
 }
@@ -25,12 +25,12 @@ impl Reader {
     /// The usual pause between two queries.
     const PAUSE: Duration = Duration::from_millis(100);
 
-    /// Starts to ask the targets in turn. `acked`: how many samples were acked so far.
+    /// Starts to query the targets round-robin. `acked` returns how many samples were acknowledged so far.
     pub fn start(targets: Vec<Endpoint>, acked: impl Fn() -> usize + Send + 'static) -> Self {
         Self::with_pause(targets, acked, Self::PAUSE)
     }
 
-    /// The same with another pause between two queries.
+    /// Like [`Reader::start`], with a custom pause between two queries.
     pub fn with_pause(
         targets: Vec<Endpoint>,
         acked: impl Fn() -> usize + Send + 'static,
@@ -47,7 +47,7 @@ impl Reader {
                     break;
                 }
                 let before = acked();
-                // A node that is down, and an answer that says that it lacks something, are no findings.
+                // Neither a node that is down nor a result with warnings is a failure.
                 let answer = target.query(&question, now_ms() + 1000).await;
                 if answer.is_ok() {
                     moments.lock().expect("nobody panics with it").push(now_ms());
@@ -66,16 +66,17 @@ impl Reader {
         Self { stop, complete, answered, task }
     }
 
-    /// The longest time without an answer within a span of time.
+    /// Returns the longest time without a result within a time range.
     pub fn longest_gap(&self, from_ms: i64, until_ms: i64) -> Duration {
         let answered = self.answered.lock().expect("nobody panics with it");
         longest_gap(answered.iter().copied(), from_ms, until_ms)
     }
 
-    /// Stops to ask, and says how many answers were complete.
+    /// Stops the reader, and returns how many results were complete.
     ///
     /// # Errors
-    /// If one of them lacked something.
+    ///
+    /// If one of them lacked acknowledged samples.
     pub async fn stop(self) -> Result<usize> {
         self.stop.store(true, Ordering::Release);
         self.task.await.context("the reader panicked")??;

@@ -1,4 +1,4 @@
-//! Load that remembers what was acked.
+//! Write load that records which samples were acknowledged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -12,24 +12,24 @@ use crate::load::history::{History, Outcome, Sent, WRITER_METRIC, traceable_valu
 use crate::remote_write::{Series, compress, encode};
 use crate::wait::{eventually, now_ms};
 
-/// Most requests of one writer; it then stops by itself.
+/// Maximum number of requests of one writer. It then stops by itself.
 const REQUESTS_MAX: u32 = 20_000;
 
 /// The pause before a request is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// What a writer writes.
+/// The configuration of a [`Writer`].
 #[derive(Debug, Clone)]
 pub struct WriterOptions {
-    /// Its number, unique in its test, below 2^20.
+    /// The writer's number, unique in its test and below 2^20.
     pub number: u32,
-    /// How many series it writes, one sample of each a request.
+    /// Number of series. Each request has one sample of each.
     pub lanes: u32,
-    /// Where it writes to, in turn.
+    /// The nodes to write to, round-robin.
     pub targets: Vec<Endpoint>,
-    /// How often a request that was not acked is sent again, to the targets in turn, as senders do.
+    /// Number of retries of an unacknowledged request, each on the next target, as real clients do.
     pub retries: u32,
-    /// The pause between two requests, which keeps what a test reads back small.
+    /// The pause between two requests, which limits the amount of data that a test reads back.
     pub pause: Duration,
 }
 
@@ -61,7 +61,7 @@ impl Writer {
         self.acked.load(Ordering::Acquire)
     }
 
-    /// The same, for whoever asks later.
+    /// Returns a function that reads the current number of acknowledged samples.
     pub fn counter(&self) -> impl Fn() -> usize + Send + 'static {
         let acked = Arc::clone(&self.acked);
         move || acked.load(Ordering::Acquire)
@@ -80,18 +80,18 @@ impl Writer {
         .await
     }
 
-    /// From now on, what is acked counts as unknown: Linux lets an fdatasync that races with the ioctl which takes a
-    /// disk's power return without an error and without having written.
+    /// Counts acknowledged samples as unknown from now on. On Linux, an fdatasync that races with the
+    /// power-cut ioctl can succeed without having written.
     pub fn doubt(&self) {
         self.doubt.store(true, Ordering::SeqCst);
     }
 
-    /// From now on, what is acked counts as such again: the disks have their power back.
+    /// Trusts acknowledgements again, once the disks have their power back.
     pub fn trust(&self) {
         self.doubt.store(false, Ordering::SeqCst);
     }
 
-    /// Stops to write, and says what was written.
+    /// Stops the writer, and returns its history.
     pub async fn stop(self) -> Result<History> {
         self.stop.store(true, Ordering::Release);
         let sent = self.task.await.context("the writer panicked")?;
@@ -123,7 +123,7 @@ async fn run(
             sequence += 1;
             let labels = [("__name__", WRITER_METRIC), ("lane", lane_label), ("writer", &writer_label)];
             series.push(Series::new(&labels, &[(timestamp_ms, traceable_value(number, sequence))]));
-            // Until there is an answer nobody knows.
+            // The outcome is unknown until there is a response.
             sent.push(Sent { lane, timestamp_ms, sequence, outcome: Outcome::Unknown });
         }
         let mut outcome = send(targets.next(), &series).await;
@@ -133,7 +133,7 @@ async fn run(
             }
             tokio::time::sleep(RETRY_PAUSE).await;
             let again = send(targets.next(), &series).await;
-            // What an earlier attempt may have stored does not go away.
+            // A retry that was not sent does not undo what an earlier attempt may have stored.
             outcome = if again == Outcome::NotSent { outcome } else { again };
         }
         if outcome == Outcome::Acked && doubt.load(Ordering::SeqCst) {

@@ -1,8 +1,9 @@
-//! What clients without manners cost one node, and those who behave beside them: a row for each.
+//! Measures the impact of misbehaving clients on one node and on a well-behaved client, with one result per
+//! scenario.
 //!
-//! A bystander writes at a steady rate and asks small questions. What counts is how many of its writes are accepted in time,
-//! how long they take, and how much memory the node needs. The node lives in a control group with a memory limit, as in a
-//! container: one that takes more is killed.
+//! The well-behaved client (the bystander) writes at a steady rate. The results are how many of its writes
+//! are accepted in time, their latency, and the node's memory. The node runs in a control group with a memory
+//! limit, as in a container, and is killed if it exceeds it.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,31 +21,31 @@ use crate::remote_write::{compress, encode_labels, put_series};
 use crate::servers::process::{forget_peak, peak_bytes};
 use crate::{Cluster, ClusterOptions, Endpoint, Tolerance, eventually, now_ms, resident_bytes};
 
-/// Series of the bystander, one sample of each a request.
+/// Number of the bystander's series. Each request has one sample of each.
 const BYSTANDER_SERIES: usize = 1000;
 /// Time between two of its requests.
 const BYSTANDER_EVERY: Duration = Duration::from_millis(50);
-/// Series in one request of what is there to be asked for.
+/// Number of series in one request of the initial data.
 const SERIES_PER_REQUEST: usize = 5000;
 
-/// What clients do to the node.
+/// A kind of client misbehaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Abuse {
-    /// Another tenant writes over so many connections as fast as it can.
+    /// Another tenant writes over this many connections as fast as it can.
     Flood(usize),
-    /// So many connections on which nothing comes.
+    /// This many connections send nothing.
     Idle(usize),
-    /// So many connections on which a header comes byte by byte.
+    /// This many connections send a header byte by byte.
     SlowHeaders(usize),
-    /// So many writers that send the first byte of a chunked body and no more.
+    /// This many writers send the first byte of a chunked body and no more.
     SilentWriters(usize),
-    /// So many questions at once that need all series.
+    /// This many concurrent queries read all series.
     HeavyQueries(usize),
-    /// A question for all samples of the last hour.
+    /// One query reads all samples of the last hour.
     Everything,
-    /// New series, so many in each of ten requests.
+    /// Each of ten requests creates this many new series.
     NewSeries(usize),
-    /// An expression that matches slowly, over many values.
+    /// Queries with a regular expression that matches slowly, over many values.
     SlowExpression,
 }
 
@@ -68,36 +69,36 @@ impl fmt::Display for Abuse {
     }
 }
 
-/// What came of it.
+/// The measurements of one scenario.
 #[derive(Clone, Debug)]
 pub struct Bill {
-    /// What was done.
+    /// The scenario.
     pub abuse: Abuse,
-    /// Writes of the bystander, and those of them that were accepted.
+    /// The number of the bystander's writes, and how many of them were accepted.
     pub writes: (usize, usize),
-    /// How long half of its writes took at most, and all but one in a hundred.
+    /// The 50th and 99th percentiles of its write latency.
     pub latency: [Duration; 2],
-    /// Most memory that the node had meanwhile, and before.
+    /// The node's peak memory during the scenario, and its memory before.
     pub resident_bytes: [u64; 2],
-    /// What the abusive clients got to hear.
+    /// A summary of the responses that the misbehaving clients received.
     pub answers: String,
 }
 
 impl Bill {
-    /// The part of the bystander's writes that was accepted.
+    /// Returns the share of the bystander's writes that was accepted.
     pub fn accepted(&self) -> f64 {
         self.writes.1 as f64 / self.writes.0.max(1) as f64
     }
 }
 
-/// One node, with series to ask for.
+/// The node under test, with series to query.
 pub struct Victim {
     cluster: Cluster,
     pid: u32,
 }
 
 impl Victim {
-    /// Starts a node that may use so much memory, and gives it `series` with samples of the last quarter of an hour.
+    /// Starts a node with this memory limit, and writes `series` series with samples of the last 15 minutes.
     pub async fn start(memory_bytes_max: u64, series: usize) -> Result<Self> {
         allow_files()?;
         let options = ClusterOptions {
@@ -107,7 +108,7 @@ impl Victim {
             ..ClusterOptions::default()
         };
         let mut cluster = Cluster::start_with(options).await?;
-        // It may say that it refuses.
+        // The node may log that it rejects requests.
         cluster.tolerate(Tolerance::Warnings);
         let endpoint = cluster.endpoint(0, "heavy");
         let end_ms = now_ms();
@@ -127,7 +128,7 @@ impl Victim {
         Ok(Self { cluster, pid })
     }
 
-    /// Suffers for so long.
+    /// Runs a scenario for `duration`.
     pub async fn suffer(&mut self, abuse: Abuse, lasting: Duration) -> Result<Bill> {
         let before = resident_bytes(self.pid)?;
         forget_peak(self.pid)?;
@@ -188,7 +189,7 @@ impl Victim {
                         break;
                     }
                     for connection in &mut connections {
-                        // Whoever is disconnected stays so.
+                        // A connection that the node has closed is not reopened.
                         let _ = connection.write_all(&[*byte]).await;
                     }
                     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -260,8 +261,8 @@ async fn expect_written(endpoint: &Endpoint, body: Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-/// Writes at a steady rate until it is stopped. How many requests there were and how many were accepted; and how long they
-/// took: half of them, and all but one in a hundred.
+/// Writes at a steady rate until it is stopped. Returns the numbers of all and of accepted requests, and the
+/// 50th and 99th percentiles of their latency.
 async fn bystander(endpoint: Endpoint, stop: Arc<AtomicBool>) -> ((usize, usize), [Duration; 2]) {
     let mut requests = JoinSet::new();
     let mut tick = tokio::time::interval(BYSTANDER_EVERY);
@@ -295,7 +296,7 @@ async fn open(to: SocketAddr, count: usize) -> Result<Vec<TcpStream>> {
     Ok(connections)
 }
 
-/// Writes as fast as requests are answered.
+/// Writes as fast as the node responds.
 async fn flood(endpoint: &Endpoint, connections: usize, end: Instant) -> Result<String> {
     let mut writers = JoinSet::new();
     for writer in 0..connections {
@@ -314,7 +315,7 @@ async fn flood(endpoint: &Endpoint, connections: usize, end: Instant) -> Result<
     Ok(answers.to_string())
 }
 
-/// When a question is about.
+/// The time range of a query.
 #[derive(Clone, Copy, Debug)]
 enum Range {
     Instant,
@@ -322,7 +323,7 @@ enum Range {
     TenMinutes,
 }
 
-/// Questions must differ, as dashboards' do.
+/// Makes each query different, as those of dashboards are.
 fn vary(expression: &str, number: usize) -> (String, Range) {
     (format!("{expression} + {number}"), Range::TenMinutes)
 }
@@ -346,7 +347,7 @@ async fn ask(
             let request = endpoint.request("GET", path)?.query(&[("query", query)]).query(&times);
             let mut response = request.timeout(Duration::from_secs(130)).send().await?;
             let status = response.status().as_u16();
-            // All of it is read, and nothing is kept.
+            // Read and discard the whole body.
             while response.chunk().await?.is_some() {}
             anyhow::Ok(status)
         });
@@ -356,7 +357,7 @@ async fn ask(
     Ok(answers.to_string())
 }
 
-/// How often there was which answer.
+/// Counts of responses by status.
 #[derive(Clone, Debug, Default)]
 struct Answers(std::collections::BTreeMap<String, usize>);
 

@@ -1,8 +1,8 @@
-//! What becomes of a node that is offered far more than it can take: a row for each phase.
+//! Measures a node that is offered far more load than it can store, with one result per phase.
 //!
-//! The node has a core, or a part of one, and the senders have the other one: so they can offer ten times what it takes, and do
-//! not take its time. There are many hosts, and each sends in order, as Prometheus does: the same request until it is stored, and
-//! then the next. A refusal does not slow them down.
+//! The node has a core, or a part of one, and the clients have the other one. So they can offer ten times its
+//! capacity without taking its CPU time. There are many hosts, and each sends in order, as Prometheus does:
+//! the same request until it is stored, and then the next. A rejection does not slow them down.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -22,9 +22,10 @@ use crate::{Cluster, ClusterOptions, Endpoint, Tolerance, eventually, now_ms};
 
 /// Series in a request, one sample of each.
 pub const SAMPLES: usize = 2000;
-/// Connections that find out how much the node can take.
+/// Number of closed-loop connections that measure the node's peak throughput.
 const CLOSED_LOOPS: usize = 16;
-/// Most requests that are under way; more are not sent, as a sender would have no connection for them.
+/// Maximum number of requests in flight. More are not sent, because a client would have no connection for
+/// them.
 const UNDER_WAY_MAX: usize = 2000;
 /// Hosts of a tenant that has few series. A request has the samples of one host.
 pub const FEW_HOSTS: usize = 128;
@@ -33,19 +34,19 @@ const METRICS: usize = 50;
 /// The label that is new in each sample of [`Load::NewSeries`].
 pub const NEW_LABEL: &str = "request_id";
 
-/// What senders do after a refusal.
+/// How clients retry after a rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Senders {
-    /// They wait as long as the answer tells them, as Prometheus does.
+    /// They wait as long as `Retry-After` says, as Prometheus does.
     Wait,
     /// They repeat the request at once.
     GoOn,
 }
 
-/// What is offered.
+/// The kind of write load.
 #[derive(Clone, Copy, Debug)]
 pub enum Load {
-    /// Samples of a tenant's hosts in turn; there are so many.
+    /// Samples of a tenant with this many hosts, round-robin.
     Hosts(&'static str, usize),
     /// Samples of a tenant, each of a series that is new.
     NewSeries(&'static str),
@@ -58,7 +59,7 @@ impl Load {
         }
     }
 
-    /// The request that comes after so many others.
+    /// Returns the request with this sequence number.
     fn request(self, number: usize) -> Vec<u8> {
         match self {
             Self::Hosts(_, hosts) => match FEW.get(number % hosts) {
@@ -74,10 +75,11 @@ impl Load {
     }
 }
 
-/// A request that lacks only the time. Senders must take far less time than the node.
+/// A prepared request in which only the timestamps are filled in. Clients must take far less CPU time than
+/// the node.
 struct Template {
     request: Vec<u8>,
-    /// Where the timestamps are.
+    /// The offsets of the timestamps.
     times: Vec<usize>,
 }
 
@@ -121,37 +123,37 @@ fn metric(series: usize) -> String {
     format!("metric_{}", series % METRICS)
 }
 
-/// What came of a phase.
+/// The measurements of one phase.
 #[derive(Clone, Debug, Default)]
 pub struct Phase {
-    /// Samples per second that were sent, and those of them that were acknowledged.
+    /// Samples per second that were sent.
     pub sent: f64,
-    /// See there.
+    /// Samples per second that were acknowledged.
     pub accepted: f64,
-    /// When each acknowledged request was sent, from the begin of the phase, and how long it took.
+    /// For each acknowledged request, its start relative to the phase, and its latency.
     pub accepted_times: Vec<(Duration, Duration)>,
-    /// How long each refused one took.
+    /// The latency of each rejected request.
     pub refused_times: Vec<Duration>,
-    /// Requests without an answer.
+    /// Number of requests without a response.
     pub lost: usize,
-    /// Most memory of the node.
+    /// The node's peak memory.
     pub resident_bytes: u64,
-    /// What the node said if a tenant was over a rate.
+    /// The node's error message, if a tenant exceeded a rate limit.
     limit: Option<String>,
 }
 
 impl Phase {
-    /// Requests that were not stored.
+    /// Returns the number of requests that were not stored.
     pub fn refusals(&self) -> usize {
         self.refused_times.len() + self.lost
     }
 
-    /// How long all but one in a hundred acknowledged requests took at most.
+    /// Returns the 99th percentile of the latency of acknowledged requests.
     pub fn p99(&self) -> Duration {
         p99(self.accepted_times.iter().map(|(_, took)| *took))
     }
 
-    /// How long half of the acknowledged requests took at most that were sent in each second.
+    /// Returns the median latency of the acknowledged requests that were sent in each second.
     pub fn medians(&self) -> BTreeMap<u64, Duration> {
         let mut seconds: BTreeMap<u64, Vec<Duration>> = BTreeMap::new();
         for (at, took) in &self.accepted_times {
@@ -165,7 +167,7 @@ impl Phase {
     }
 }
 
-/// The time that all but one in a hundred need at most.
+/// Returns the 99th percentile of these durations.
 pub fn p99(times: impl Iterator<Item = Duration>) -> Duration {
     let mut times: Vec<Duration> = times.collect();
     times.sort_unstable();
@@ -185,7 +187,8 @@ fn pin(pid: u32, core: usize) -> Result<()> {
     Ok(())
 }
 
-/// Gives a process so many percent of a core. The group is left behind, empty: it costs nothing.
+/// Limits a process to `percent` percent of a core. The control group is left behind empty, which costs
+/// nothing.
 fn slow_down(pid: u32, percent: u32) -> Result<()> {
     let (name, (quota, period)) = (format!("saturn-excess-{pid}"), (percent * 100, 10_000));
     let (one, two) = (Path::new("/sys/fs/cgroup/cpu"), Path::new("/sys/fs/cgroup"));
@@ -201,7 +204,8 @@ fn slow_down(pid: u32, percent: u32) -> Result<()> {
 }
 
 impl Host {
-    /// Starts it with so many percent of a core. This process, and its threads so far, get the other core.
+    /// Starts the node with `core_percent` percent of a core. This process, and its threads so far, get the
+    /// other core.
     pub async fn start(memory_bytes_max: u64, core_percent: u32) -> Result<Self> {
         let options = ClusterOptions {
             nodes: 1,
@@ -213,7 +217,7 @@ impl Host {
         pin(std::process::id(), 0)?;
         let mut cluster = Cluster::start_with(options).await?;
         cluster.tolerate(Tolerance::Warnings);
-        // A node is faster than a tenant may write by default.
+        // The node's peak throughput exceeds the default rate limit.
         cluster.saturnctl(0, &["tenant", "set", "--all", "write_rate_max=unlimited"])?;
         let pid = cluster.pid(0)?;
         slow_down(pid, core_percent)?;
@@ -225,7 +229,7 @@ impl Host {
         self.cluster.endpoint(0, tenant)
     }
 
-    /// Samples per second that the node takes if senders wait for each answer.
+    /// Measures the samples per second that the node stores if clients wait for each response.
     pub async fn peak(&self, load: Load, lasting: Duration) -> Result<f64> {
         let (begun, accepted) = (Instant::now(), Arc::new(AtomicUsize::new(0)));
         let mut senders = JoinSet::new();
@@ -256,12 +260,12 @@ impl Host {
         Ok(())
     }
 
-    /// Offers so many samples per second for a while.
+    /// Offers `rate` samples per second for `duration`.
     pub async fn offer(&self, load: Load, senders: Senders, rate: f64, lasting: Duration) -> Result<Phase> {
         forget_peak(self.pid)?;
         let begun = Instant::now();
         let (endpoint, phase) = (self.endpoint(load.tenant()), Arc::new(Mutex::new(Phase::default())));
-        // The numbers of the requests that can be sent, with those that were refused: no host has two under way.
+        // The hosts that have no request in flight, each with its rejected request if it has one.
         let free = match load {
             Load::Hosts(_, hosts) => hosts,
             Load::NewSeries(_) => UNDER_WAY_MAX,
@@ -284,7 +288,7 @@ impl Host {
                     let is_stored = reply.as_ref().is_ok_and(|reply| reply.status == 204);
                     let next = match load {
                         Load::Hosts(..) => (number, Some(request).filter(|_| !is_stored)),
-                        // What is refused here is refused for good.
+                        // A rejected request of new series is not retried.
                         Load::NewSeries(_) => (number + UNDER_WAY_MAX, None),
                     };
                     let wait = reply.as_ref().ok().and_then(|reply| reply.retry_after);
@@ -324,7 +328,7 @@ impl Host {
         self.cluster.saturnctl(0, &["tenant", "set", "--tenant", tenant, setting]).map(drop)
     }
 
-    /// How long it takes until `saturnctl metrics cardinality` prints a text.
+    /// Returns how long it takes until `saturnctl metrics cardinality` prints `text`.
     pub async fn wait_cardinality(&self, tenant: &'static str, text: &str) -> Result<Duration> {
         let begun = Instant::now();
         eventually("the label is named", Duration::from_secs(120), async || {

@@ -1,8 +1,9 @@
-//! What faults cost a cluster of three nodes under load, and what its operator sees of them: a row for each.
+//! Measures the impact of faults on a cluster of three nodes under load, and what its operator sees, with one
+//! result per fault.
 //!
-//! Each node has a writer and a reader that speak to it alone, and one writer goes from node to node as senders behind a
-//! balancer do. Of those whose node is not hit, the longest time without a success counts. In the end every acknowledged
-//! sample must be in a complete answer of every node.
+//! Each node has a writer and a reader that use only that node, and one more writer rotates over the nodes
+//! like clients behind a load balancer. The result is the longest time without a success among the clients of
+//! unaffected nodes. In the end, every acknowledged sample must be in a complete result of every node.
 
 use std::fmt;
 use std::path::Path;
@@ -17,11 +18,11 @@ use crate::{
 
 const NODES: usize = 3;
 const TENANT: &str = "faults";
-/// How long a cluster may take to be whole again.
+/// How long a cluster may take to recover.
 const WHOLE_WITHIN: Duration = Duration::from_secs(240);
-/// How long `doctor` must find nothing: nodes hear of each other every few seconds.
+/// How long `doctor` must report no finding, because nodes exchange heartbeats only every few seconds.
 const CONTENT_FOR: Duration = Duration::from_secs(4);
-/// Load before a fault.
+/// Duration of the load before a fault.
 const BEFORE: Duration = Duration::from_secs(3);
 const HOUR: Duration = Duration::from_secs(3600);
 const EIO: i32 = 5;
@@ -29,14 +30,14 @@ const ENOSPC: i32 = 28;
 /// More than a data directory leaves free.
 const RESERVE_BYTES: u64 = 32 << 20;
 
-/// What happens to the cluster.
+/// A fault that is injected into the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// SIGKILL of one node, which is started again.
     Kill,
     /// SIGSTOP of one node.
     Pause,
-    /// One node reaches nobody.
+    /// One node is isolated from all others.
     Isolate,
     /// Packets of one node to another are lost, and not those the other way.
     CutOneWay,
@@ -67,7 +68,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// All of them, in the order of the table.
+    /// All faults, in the order of the table.
     pub const ALL: [Self; 16] = [
         Self::Kill,
         Self::Pause,
@@ -87,12 +88,12 @@ impl Fault {
         Self::PowerCut,
     ];
 
-    /// Whether no node is spared.
+    /// Returns whether the fault affects all nodes.
     fn hits_all(self) -> bool {
         matches!(self, Self::BrokenDisks | Self::RollingRestart | Self::KillAll | Self::PowerCut | Self::Loss)
     }
 
-    /// Whether there is somebody to ask while it lasts.
+    /// Returns whether some node can be queried while the fault lasts.
     fn is_lasting(self) -> bool {
         !matches!(self, Self::RollingRestart | Self::KillAll | Self::PowerCut)
     }
@@ -121,24 +122,24 @@ impl fmt::Display for Fault {
     }
 }
 
-/// What a fault cost.
+/// The measurements for one fault.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// Which.
+    /// The fault.
     pub fault: Fault,
-    /// Longest time in which no write was acknowledged, of clients whose node was not hit.
+    /// The longest time without an acknowledged write, among the clients of unaffected nodes.
     pub write_gap: Duration,
-    /// The same of queries.
+    /// The longest time without a query result, among the same clients.
     pub query_gap: Duration,
-    /// How long after its end `doctor` was content.
+    /// The time from the end of the fault until `doctor` reported no finding.
     pub whole_after: Duration,
     /// Acknowledged samples that were checked.
     pub acked: usize,
-    /// Those that were missing in the end.
+    /// Number of those samples that were missing in the end.
     pub lost: usize,
-    /// What else was wrong with answers.
+    /// Other errors in query results.
     pub wrong: Vec<String>,
-    /// What `doctor` said while it lasted, or else right after.
+    /// The findings of `doctor` during the fault, or else right after it.
     pub seen: Vec<String>,
 }
 
@@ -148,7 +149,7 @@ impl Row {
         if self.lost > 0 || !self.wrong.is_empty() {
             bail!("{}: {} samples lost; {}", self.fault, self.lost, self.wrong.join("; "));
         }
-        // `doctor` is asked well after the last restart, when a fast cluster has caught up.
+        // `doctor` runs well after the last restart, when a fast cluster has caught up.
         if self.seen.is_empty() && self.fault != Fault::RollingRestart {
             bail!("{}: the operator saw nothing", self.fault);
         }
@@ -156,7 +157,7 @@ impl Row {
     }
 }
 
-/// A cluster on disks and in a network that can fail.
+/// A cluster whose disks and network can fail.
 pub struct Stage {
     cluster: Cluster,
     network: PrivateNetwork,
@@ -166,8 +167,8 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Starts the cluster; its disks are made in `folder`. Each writer waits for `write_pause` between two requests, and
-    /// each reader five times as long.
+    /// Starts the cluster, with its disks in `dir`. Each writer waits for `write_pause` between two requests,
+    /// and each reader five times as long.
     pub async fn start(network: PrivateNetwork, folder: &Path, write_pause: Duration) -> Result<Self> {
         let disks: Vec<PowerCutDisk> = (0..NODES)
             .map(|index| PowerCutDisk::create(folder, &format!("disk-{index}")))
@@ -189,7 +190,7 @@ impl Stage {
         self.cluster.finish().await
     }
 
-    /// Lets a fault last for so long. `victim`: which node it hits.
+    /// Injects a fault for `duration`, and measures its impact. `victim` is the affected node.
     pub async fn suffer(&mut self, fault: Fault, victim: usize, lasting: Duration) -> Result<Row> {
         let witness = (victim + 1) % NODES;
         let writers: Vec<Writer> = (0..=NODES).map(|index| self.start_writer(index)).collect();
@@ -249,7 +250,8 @@ impl Stage {
         }
         for (index, writer) in writers.into_iter().enumerate() {
             let history = writer.stop().await?;
-            // The one that goes from node to node waits for a silent one as long as its client does.
+            // The rotating writer is excluded, because it waits for an unresponsive node until its request
+            // times out.
             if index < NODES && is_spared(index) {
                 row.write_gap = row.write_gap.max(history.longest_gap(began, until));
             }
@@ -263,7 +265,7 @@ impl Stage {
         Ok(row)
     }
 
-    /// The last one goes from node to node.
+    /// Starts the writer of node `index`. With index `NODES`, the writer rotates over all nodes.
     fn start_writer(&mut self, index: usize) -> Writer {
         self.writers += 1;
         let all: Vec<_> = (0..NODES).map(|node| self.cluster.endpoint(node, TENANT)).collect();
@@ -326,7 +328,7 @@ impl Stage {
         }
     }
 
-    /// What `doctor`, asked through this node, does not find well.
+    /// Returns the problems that `doctor` reports through this node.
     async fn findings(&self, through: usize) -> Result<Vec<String>> {
         let findings = self.cluster.findings(through).await?;
         Ok(findings.into_iter().map(|[_, check, detail]| format!("{check}: {detail}")).collect())

@@ -1,10 +1,10 @@
-//! Measured tables in the documentation, each between two marks of its own.
+//! Writes tables of measurements into the documentation, each between its own pair of markers.
 
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 
-/// Puts a table in the place of the one that `make NAME` wrote before.
+/// Replaces the table that `make NAME` wrote before.
 pub fn write_table(file: &Path, name: &str, table: &str) -> Result<()> {
     let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
     Ok(std::fs::write(file, replaced(&text, name, table)?)?)

@@ -1,4 +1,4 @@
-//! `saturn-agent`, with its file and its spool in a folder of its own.
+//! A `saturn-agent` process for tests, with its configuration file and its spool in a temporary directory.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use crate::servers::binaries::SaturnBinaries;
 use crate::servers::process::Process;
 
-/// See the module's description.
+/// An agent under test, running or not.
 #[derive(Debug)]
 pub struct Agent {
     process: Option<Process>,
@@ -18,26 +18,26 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// One that does not run yet.
+    /// Creates an agent without starting it.
     pub fn new(config: Value) -> Result<Self> {
         let agent = Self { process: None, folder: tempfile::tempdir()? };
         agent.configure(config).map(|()| agent)
     }
 
-    /// One that runs.
+    /// Creates and starts an agent.
     pub fn start(config: Value) -> Result<Self> {
         let mut agent = Self::new(config)?;
         agent.restart().map(|()| agent)
     }
 
-    /// Writes its file anew.
+    /// Rewrites the agent's configuration file.
     pub fn configure(&self, mut config: Value) -> Result<()> {
         config["agent"]["spool"]["path"] = "spool".into();
         std::fs::write(self.file(), config.to_string())?;
         Ok(std::fs::set_permissions(self.file(), std::os::unix::fs::PermissionsExt::from_mode(0o600))?)
     }
 
-    /// Where relative paths of its file begin.
+    /// Returns the agent's directory, which is the base of relative paths in its configuration.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -46,31 +46,31 @@ impl Agent {
         self.folder().join("agent.yml")
     }
 
-    /// The program with its file.
+    /// Returns the command that runs the agent with its configuration file.
     pub fn command(&self) -> Command {
         let mut command = Command::new(SaturnBinaries::locate().agent());
         command.arg("--config.file").arg(self.file()).env_remove("NODE_NAME");
         command
     }
 
-    /// Kills it if it runs, and starts it.
+    /// Kills the agent if it runs, and starts it.
     pub fn restart(&mut self) -> Result<()> {
         self.restart_as(&mut self.command())
     }
 
-    /// The same, with more flags or variables.
+    /// Restarts the agent with a custom command, such as one with more flags or variables.
     pub fn restart_as(&mut self, command: &mut Command) -> Result<()> {
         self.process = None;
         self.process = Some(Process::spawn("saturn-agent", command, &self.folder().join("log"))?);
         Ok(())
     }
 
-    /// Once it was started.
+    /// Returns the agent's process, once it was started.
     pub fn process(&mut self) -> Result<&mut Process> {
         self.process.as_mut().context("the agent was not started")
     }
 
-    /// What one of its commands prints. Fails if that is nothing.
+    /// Runs one of the agent's subcommands and returns its output. Fails if the output is empty.
     pub async fn says(&self, args: &[&str]) -> Result<String> {
         let output =
             tokio::process::Command::from(self.command()).args(args).kill_on_drop(true).output().await?;

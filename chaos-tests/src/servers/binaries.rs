@@ -1,4 +1,4 @@
-//! Where the binaries under test are.
+//! Locates the binaries under test.
 
 use std::path::{Path, PathBuf};
 
@@ -38,7 +38,7 @@ impl SaturnBinaries {
     }
 }
 
-/// The folder of this executable, and the one above: tests are in `deps/` below the binaries.
+/// Returns the directory of this executable and its parent, because tests are in `deps/` below the binaries.
 fn folders_of_the_build() -> Vec<PathBuf> {
     let executable = std::env::current_exe().expect("a running process has an executable");
     executable.ancestors().skip(1).take(2).map(Path::to_owned).collect()

@@ -1,4 +1,4 @@
-//! Real `saturn` processes on loopback.
+//! A test cluster of real `saturn` processes on loopback.
 
 use std::ffi::OsStr;
 use std::fs::Permissions;
@@ -23,24 +23,24 @@ use crate::{Endpoint, Faults, PrivateNetwork, SaturnBinaries, Signal, Tolerance}
 /// How long a node may take from its start until it can serve.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The setting of a node's environment that says at which step it dies.
+/// The environment variable that names the failpoint at which a node dies.
 const DIE_AT: &str = "SATURN_DIE_AT";
 
 /// Shards of a cluster that does not ask for the server's default. Idle Raft groups cost CPU time, which other tests need.
 const FEW_SHARDS: u16 = 8;
 
-/// What a cluster shall be like.
+/// The configuration of a test cluster.
 #[derive(Debug, Default)]
 pub struct ClusterOptions {
-    /// How many nodes. One node is started without `--cluster.join`.
+    /// Number of nodes. A single node is started without `--cluster.join`.
     pub nodes: usize,
-    /// How many zones they are dealt to in turn; 0: each has its own.
+    /// Number of zones, to which nodes are assigned round-robin. With 0, each node has its own.
     pub zones: usize,
     /// Whether it has the server's default number of shards instead of 8, unless `extra_args` set the number.
     pub with_default_shards: bool,
     /// Shorter periods of background work, by the names of the fields of `saturn_cluster::Intervals`.
     pub intervals: Vec<(&'static str, Duration)>,
-    /// The nodes' data folders; empty: folders of the cluster's own.
+    /// The nodes' data directories. If empty, the cluster creates its own.
     pub data_dirs: Vec<PathBuf>,
     /// Arguments for all nodes, after the cluster's own.
     pub extra_args: Vec<String>,
@@ -50,11 +50,11 @@ pub struct ClusterOptions {
     pub with_faults: bool,
     /// Whether each node has an address of its own, as [`PrivateNetwork::address`] says.
     pub own_addresses: bool,
-    /// What nodes are told to join instead of the list of all.
+    /// The value of `--cluster.join`, instead of the list of all nodes.
     pub join: Option<String>,
     /// Whether the cluster has a secret.
     pub with_secret: bool,
-    /// Most memory that all nodes may have together: who takes more is killed. Needs root.
+    /// The memory limit of all nodes together. A node that exceeds it is killed. Needs root.
     pub memory_bytes_max: Option<u64>,
 }
 
@@ -63,36 +63,36 @@ pub struct ClusterOptions {
 pub struct Node {
     /// Its `--node.id`, which also names its log files.
     pub id: String,
-    /// Its data folder.
+    /// Its data directory.
     pub data_dir: PathBuf,
     http: String,
     args: Vec<String>,
     process: Option<Process>,
     logs: Vec<PathBuf>,
     faults: Option<FaultSwitch>,
-    /// Where its connections come from, if not from 127.0.0.1.
+    /// The source address of its connections, if not 127.0.0.1.
     source: Option<Ipv4Addr>,
     /// The server, if not the one under test.
     binary: Option<PathBuf>,
 }
 
-/// A running cluster. A test that succeeds ends with [`Cluster::finish`]; otherwise the folder with logs
-/// and data stays, and its name is printed.
+/// A running cluster. A test that succeeds ends with [`Cluster::finish`]. Otherwise the directory with logs
+/// and data is kept, and its name is printed.
 #[derive(Debug)]
 pub struct Cluster {
     binaries: SaturnBinaries,
     nodes: Vec<Node>,
-    /// Where nodes that come later find the first ones, and what they are told besides.
+    /// The join list for nodes that are added later. They also get `extra_args`.
     join: String,
     extra_args: Vec<String>,
     tolerance: Tolerance,
-    /// What is preloaded into nodes that can fail.
+    /// The library that is preloaded for fault injection.
     fault_library: Option<PathBuf>,
     memory_limit: Option<MemoryLimit>,
     environment: Vec<(String, String)>,
     /// The file with the cluster's secret, if it has one.
     secret: Option<PathBuf>,
-    // After the nodes: they are dropped, and with them their processes, before the folder is.
+    // Declared after the nodes, so that their processes are killed before the directory is dropped.
     folder: Option<TempDir>,
 }
 
@@ -260,7 +260,7 @@ impl Cluster {
         &self.join
     }
 
-    /// Says what the logs may contain from now on; it only grows.
+    /// Sets which log levels are allowed from now on. The tolerance only grows.
     pub fn tolerate(&mut self, tolerance: Tolerance) {
         self.tolerance = self.tolerance.max(tolerance);
     }
@@ -270,7 +270,7 @@ impl Cluster {
         &self.binaries
     }
 
-    /// The cluster's own folder, for files of the test.
+    /// Returns the cluster's directory, for files of the test.
     pub fn folder(&self) -> &Path {
         self.folder.as_ref().expect("only `finish` takes the folder").path()
     }
@@ -310,17 +310,17 @@ impl Cluster {
         self.nodes[index].process.as_mut().context("the node does not run")
     }
 
-    /// Lets a node that does not run have another data folder from its next start.
+    /// Sets the data directory of a stopped node for its next start.
     pub fn set_data_dir(&mut self, index: usize, data_dir: &Path) {
         self.nodes[index].data_dir = data_dir.to_owned();
     }
 
-    /// The arguments of a node but its data folder, those for all nodes among them.
+    /// Returns a node's arguments, including the common ones but not its data directory.
     pub fn node_args(&self, index: usize) -> &[String] {
         &self.nodes[index].args
     }
 
-    /// All that a node has written since its first start.
+    /// Returns all log output of a node since its first start.
     pub fn log_text(&self, index: usize) -> Result<String> {
         let read = |log| Ok(String::from_utf8_lossy(&std::fs::read(log)?).into_owned());
         self.nodes[index].logs.iter().map(read).collect()
@@ -331,7 +331,8 @@ impl Cluster {
         output_of(self.saturnctl_command(index, args))
     }
 
-    /// The same in a thread of its own, for what may have to wait for nodes that the caller starts meanwhile.
+    /// Runs `saturnctl` in a background thread, for commands that may wait for nodes that the caller starts
+    /// meanwhile.
     pub fn spawn_saturnctl(&self, index: usize, args: &[&str]) -> JoinHandle<Result<String>> {
         let command = self.saturnctl_command(index, args);
         tokio::task::spawn_blocking(move || output_of(command))
@@ -353,16 +354,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// What `saturnctl doctor` says through a node, whether all is well or not.
+    /// Returns the output of `saturnctl doctor` through a node, whether it finds problems or not.
     pub fn doctor(&self, index: usize) -> Result<String> {
         let output = self.saturnctl_command(index, &["doctor"]).output()?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// What it does not find well: subject, check and detail of each finding.
+    /// Returns the subject, check and detail of each problem that `doctor` finds.
     pub async fn findings(&self, index: usize) -> Result<Vec<[String; 3]>> {
         let mut command = self.saturnctl_command(index, &["-o", "json", "doctor"]);
-        // It waits for nodes that are silent, and the caller's load must go on.
+        // `doctor` waits for unresponsive nodes, and must not block the caller's load.
         let output = tokio::task::spawn_blocking(move || command.output()).await??;
         let findings: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout)
             .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
@@ -470,7 +471,7 @@ impl Cluster {
         self.wait_node_ready(index).await
     }
 
-    /// Starts a node that does not run, and which must end by itself, with an error. Returns what it said.
+    /// Starts a node that must exit by itself with an error. Returns its log.
     pub async fn refused(&mut self, index: usize) -> Result<String> {
         self.spawn(index)?;
         let process = self.process(index)?;
@@ -481,8 +482,8 @@ impl Cluster {
         Ok(text)
     }
 
-    /// Starts a node that does not run so that it dies when it first comes to a step of a move (`saturn_ring::steps`),
-    /// and waits until it can serve or has died there.
+    /// Starts a node that dies when it first reaches the failpoint `step`, and waits until it can serve or
+    /// has died there.
     pub async fn start_to_die(&mut self, index: usize, step: &str) -> Result<()> {
         self.start_process(index, Some(step))?;
         let ready = self.wait_node_ready(index).await;
@@ -492,7 +493,7 @@ impl Cluster {
         ready
     }
 
-    /// Whether a node has died at the step that it was started for; any other end is an error.
+    /// Returns whether a node has died at the failpoint that it was started with. Any other exit is an error.
     pub fn has_died(&mut self, index: usize, step: &str) -> Result<bool> {
         let process = self.process(index)?;
         let Some(status) = process.ended()? else { return Ok(false) };
@@ -515,10 +516,10 @@ impl Cluster {
         self.wait_ready().await
     }
 
-    /// Checks the logs, ends all nodes, and removes the folder.
+    /// Checks the logs, stops all nodes, and removes the directory.
     pub async fn finish(mut self) -> Result<()> {
         self.check_logs()?;
-        // Nodes that end one after the other may complain about those that ended before.
+        // Nodes that stop one after the other may log warnings about those that stopped before.
         self.tolerate(Tolerance::Warnings);
         for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
             process.signal(Signal::Terminate)?;
@@ -554,7 +555,7 @@ impl Drop for Cluster {
     }
 }
 
-/// What a command that must succeed prints.
+/// Runs a command that must succeed, and returns its output.
 fn output_of(mut command: Command) -> Result<String> {
     let output = command.output().with_context(|| format!("{command:?}"))?;
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -562,7 +563,7 @@ fn output_of(mut command: Command) -> Result<String> {
     Ok(out.into_owned())
 }
 
-/// A command of the server that no setting of this process's environment reaches.
+/// Returns a server command without the `SATURN_` variables of this process's environment.
 pub(crate) fn saturn_command(binary: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(binary);
     for (name, _) in std::env::vars_os() {

@@ -1,4 +1,5 @@
-//! Small exporters. That of [`Exporter::demo`] has the metrics of the `demo` service that the compliance queries use.
+//! Small exporters for tests. [`Exporter::demo`] has the metrics of the `demo` service that the compliance
+//! queries use.
 //!
 //! Its values are functions of a scrape counter: counters that grow and sometimes reset, gauges that wander,
 //! a metric that comes and goes, a histogram.
@@ -20,10 +21,10 @@ const PLAIN: &str = "text/plain; version=0.0.4";
 /// OpenMetrics, which has exemplars.
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Makes the text of the n-th scrape.
+/// A function that returns the exposition of the n-th scrape.
 type Exposition = dyn Fn(u64) -> String + Send + Sync;
 
-/// Serves until dropped; open connections end then, too.
+/// An exporter that serves until it is dropped, which also closes its connections.
 #[derive(Debug)]
 pub struct Exporter {
     address: String,
@@ -31,12 +32,13 @@ pub struct Exporter {
 }
 
 impl Exporter {
-    /// The metrics that the compliance queries ask for. Instances with different seeds show different values.
+    /// Starts an exporter with the metrics of the compliance queries. Instances with different seeds have
+    /// different values.
     pub async fn demo(seed: u64) -> Result<Self> {
         Self::start(PLAIN, Arc::new(move |scrape| exposition(scrape, seed))).await
     }
 
-    /// What `text` makes of the number of the scrape, in OpenMetrics.
+    /// Starts an exporter that serves `text(n)` as OpenMetrics for the n-th scrape.
     pub async fn openmetrics(text: impl Fn(u64) -> String + Send + Sync + 'static) -> Result<Self> {
         Self::start(OPENMETRICS, Arc::new(text)).await
     }
@@ -47,7 +49,7 @@ impl Exporter {
         let address = listener.local_addr()?.to_string();
         let scrapes = Arc::new(AtomicU64::new(0));
         let task = tokio::spawn(async move {
-            // Ends its connections with it.
+            // Dropping the set closes the connections together with this task.
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 connections.spawn(serve(stream, Arc::clone(&scrapes), content_type, Arc::clone(&text)));

@@ -1,9 +1,9 @@
-//! What a server may say in its log.
+//! Checks server logs for unexpected warnings, errors and panics.
 
-/// What is expected in the logs of a test.
+/// The log levels that a test allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tolerance {
-    /// Nothing went wrong: a warning is a finding.
+    /// No faults were injected, so any warning fails the test.
     Quiet,
     /// Nodes went away: warnings are expected, errors are not.
     Warnings,

@@ -1,4 +1,4 @@
-//! An object store that speaks S3, for the archive.
+//! An S3-compatible object store for archive tests.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ use crate::servers::process::{Process, Signal};
 /// The access key, and its secret.
 const KEY: &str = "tests";
 
-/// A server with one bucket. What is in it is gone with the server.
+/// A server with one bucket, whose contents end with the server.
 #[derive(Debug)]
 pub struct ObjectStore {
     process: Process,
@@ -29,7 +29,7 @@ impl ObjectStore {
         std::env::var_os("SATURN_TEST_SEAWEEDFS").is_some()
     }
 
-    /// Starts the server and makes the bucket. Its log goes to `folder`.
+    /// Starts the server and creates the bucket. Its log goes to `dir`.
     pub async fn start(folder: &Path) -> Result<Self> {
         if Self::wants_seaweedfs() {
             return Self::start_seaweedfs(folder).await;
@@ -42,7 +42,7 @@ impl ObjectStore {
         Self::with_bucket(Process::spawn("moto", &mut command, &folder.join("moto.log"))?, address).await
     }
 
-    /// The same with SeaweedFS, which is fast enough for measurements. Its objects go to `folder`, too.
+    /// Starts SeaweedFS, which is fast enough for measurements. Its objects and its log go to `dir`.
     pub async fn start_seaweedfs(folder: &Path) -> Result<Self> {
         let mut command = Command::new(peer_binary("weed", "seaweedfs, from conda-forge")?);
         command.args(["server", "-s3", "-ip=127.0.0.1", "-s3.port.iceberg=0", "-master.telemetry=false"]);
@@ -70,12 +70,12 @@ impl ObjectStore {
         Ok(Self { process, address })
     }
 
-    /// Where it listens: `HOST:PORT`.
+    /// Returns its address as `HOST:PORT`.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// What processes need to find it.
+    /// Returns the environment variables that clients need to use it.
     pub fn environment(&self) -> Vec<(String, String)> {
         let endpoint = format!("http://{}", self.address);
         let all = [
@@ -88,12 +88,12 @@ impl ObjectStore {
         all.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec()
     }
 
-    /// Whoever asks gets no answer until [`ObjectStore::resume`].
+    /// Suspends the server, so that requests hang until [`ObjectStore::resume`].
     pub fn pause(&mut self) -> Result<()> {
         self.process.signal(Signal::Stop)
     }
 
-    /// It answers again.
+    /// Resumes the server.
     pub fn resume(&mut self) -> Result<()> {
         self.process.signal(Signal::Continue)
     }

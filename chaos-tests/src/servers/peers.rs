@@ -1,4 +1,4 @@
-//! Debian's Prometheus and node_exporter, which the answers are compared with.
+//! The reference servers that results are compared with: Debian's Prometheus and node_exporter.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,10 +11,10 @@ use crate::hosts::ports::free_ports;
 use crate::servers::process::Process;
 use crate::wait::eventually;
 
-/// How long a peer may take to start.
+/// How long a reference server may take to start.
 const START_LIMIT: Duration = Duration::from_secs(30);
 
-/// What Prometheus shall do.
+/// The configuration of a Prometheus server.
 #[derive(Debug)]
 pub struct PrometheusOptions {
     /// Time between two scrapes.
@@ -24,11 +24,12 @@ pub struct PrometheusOptions {
     /// URLs that every sample is written to. The tenant must be in the path or the user: Debian's build of
     /// Prometheus 2.42 takes `headers` in its configuration and does not send them.
     pub remote_write: Vec<String>,
-    /// Further settings of each of them, as lines of YAML.
+    /// Extra settings of each remote-write URL, as lines of YAML.
     pub remote_write_settings: String,
-    /// Whether exemplars are written, too, and how often metadata is; `None`: no exemplars, and metadata each minute.
+    /// If set, exemplars are sent, and metadata at this interval. With `None`, no exemplars are sent, and
+    /// metadata each minute.
     pub send_notes_every: Option<Duration>,
-    /// Further sections of its configuration.
+    /// Extra sections of its configuration.
     pub further: String,
     /// Flags beside those for its files and address.
     pub extra_args: Vec<String>,
@@ -48,7 +49,7 @@ impl Default for PrometheusOptions {
     }
 }
 
-/// A Prometheus server with its data in a folder of the test.
+/// A Prometheus server with its data in a directory of the test.
 #[derive(Debug)]
 pub struct Prometheus {
     process: Process,
@@ -56,7 +57,7 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts Prometheus and waits until it is ready. Its files go to `folder`.
+    /// Starts Prometheus and waits until it is ready. Its files go to `dir`.
     pub async fn start(folder: &Path, options: &PrometheusOptions) -> Result<Self> {
         let binary = peer_binary("prometheus", "prometheus")?;
         let address = format!("127.0.0.1:{}", free_ports(1)[0]);
@@ -83,7 +84,7 @@ impl Prometheus {
         self.process.check_running()
     }
 
-    /// The lines of its log about remote-write that are no good news.
+    /// Returns the lines of its log that report remote-write errors.
     pub fn remote_write_complaints(&self) -> Vec<String> {
         let log = self.process.log_text();
         let is_complaint = |line: &&str| {
@@ -102,7 +103,7 @@ pub struct NodeExporter {
 }
 
 impl NodeExporter {
-    /// Starts node_exporter and waits until it answers. Its log goes to `folder`.
+    /// Starts node_exporter and waits until it responds. Its log goes to `dir`.
     pub async fn start(folder: &Path) -> Result<Self> {
         let binary = peer_binary("prometheus-node-exporter", "prometheus-node-exporter")?;
         let address = format!("127.0.0.1:{}", free_ports(1)[0]);
@@ -113,7 +114,7 @@ impl NodeExporter {
         Ok(Self { process, address })
     }
 
-    /// Of its process.
+    /// Returns its process id.
     pub fn pid(&self) -> u32 {
         self.process.pid()
     }
@@ -140,7 +141,7 @@ pub(crate) async fn wait_ready(process: &mut Process, address: &str, path: &str)
     ready
 }
 
-/// The peer's executable, by the search path and the folder for programs in Python.
+/// Finds an external program in `PATH` or in the directory for Python programs.
 pub fn peer_binary(name: &str, package: &str) -> Result<PathBuf> {
     let paths = std::env::var_os("PATH").context("no PATH")?;
     let python = std::env::home_dir().context("no home")?.join(".cache/saturn/python/bin");
@@ -171,7 +172,7 @@ fn config_text(options: &PrometheusOptions, own_address: &str) -> String {
         text.push_str("remote_write:\n");
     }
     for url in &options.remote_write {
-        // One shard: what arrives is in the order of its times.
+        // With one shard, samples arrive in timestamp order.
         text.push_str(&format!(
             "- url: {url}\n  queue_config:\n    batch_send_deadline: 500ms\n    max_shards: 1\n"
         ));

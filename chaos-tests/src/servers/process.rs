@@ -1,4 +1,4 @@
-//! One child process, its log, and its end.
+//! A child process with a log file, and helpers that measure and limit its memory.
 
 use std::fs::File;
 use std::io;
@@ -10,24 +10,24 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::wait::eventually;
 
-/// How long a process may take to end after it was asked to.
+/// How long a process may take to exit after SIGTERM.
 const END_LIMIT: Duration = Duration::from_secs(30);
 
 /// Lines of a log that an error shows.
 const LOG_TAIL_LINES: usize = 30;
 
-/// What a process can be sent.
+/// A signal that a test can send to a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
-    /// Ctrl-C.
+    /// SIGINT, as from Ctrl-C.
     Interrupt,
-    /// Please end.
+    /// SIGTERM: shut down.
     Terminate,
-    /// Read again what can be.
+    /// SIGHUP: reload.
     Hangup,
-    /// Stand still.
+    /// SIGSTOP: suspend.
     Stop,
-    /// Go on.
+    /// SIGCONT: resume.
     Continue,
 }
 
@@ -57,12 +57,12 @@ impl Process {
         self.child.id()
     }
 
-    /// What the process wrote.
+    /// Returns the process's log output.
     pub fn log_text(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// Whether the process wrote at its end that it dies at a step of a move.
+    /// Returns whether the end of the log says that the process died at this failpoint.
     pub(crate) fn died_at(&self, step: &str) -> bool {
         self.log_tail().contains(&format!("dies at {step:?}"))
     }
@@ -155,12 +155,12 @@ pub fn resident_bytes(pid: u32) -> Result<u64> {
     memory_of(pid, "VmRSS:")
 }
 
-/// The most that it had since [`forget_peak`].
+/// Returns the process's peak memory since [`reset_peak`], in bytes.
 pub(crate) fn peak_bytes(pid: u32) -> Result<u64> {
     memory_of(pid, "VmHWM:")
 }
 
-/// Has the kernel measure the peak anew.
+/// Resets the kernel's measurement of the peak memory.
 pub(crate) fn forget_peak(pid: u32) -> Result<()> {
     let path = format!("/proc/{pid}/clear_refs");
     std::fs::write(&path, "5").context(path)
@@ -174,12 +174,12 @@ fn memory_of(pid: u32, field: &'static str) -> Result<u64> {
     Ok(kib << 10)
 }
 
-/// A control group that kills who takes more memory.
+/// A control group that kills processes that exceed its memory limit.
 #[derive(Debug)]
 pub(crate) struct MemoryLimit(PathBuf);
 
 impl MemoryLimit {
-    /// Makes a group for processes that together have so many bytes. Needs root.
+    /// Creates a group whose processes may use `bytes_max` together. Needs root.
     pub(crate) fn create(bytes_max: u64) -> Result<Self> {
         let name = format!("saturn-test-{}-{bytes_max}", std::process::id());
         let (one, two) = (Path::new("/sys/fs/cgroup/memory"), Path::new("/sys/fs/cgroup"));
@@ -195,7 +195,7 @@ impl MemoryLimit {
         Ok(Self(group))
     }
 
-    /// The same command, which then runs in the group.
+    /// Wraps a command so that it runs in the group.
     pub(crate) fn apply(&self, command: &Command) -> Command {
         let mut limited = Command::new("/bin/sh");
         limited.arg("-c").arg("echo $$ > \"$0\" && exec \"$@\"").arg(self.0.join("cgroup.procs"));

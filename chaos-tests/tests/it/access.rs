@@ -1,4 +1,4 @@
-//! Who may do what, and what the audit log has of it.
+//! Tests of authentication, authorization and the audit log.
 
 pub(crate) mod audit;
 pub(crate) mod isolation;

@@ -1,4 +1,4 @@
-//! `saturn-agent` as a process, between real or recorded peers.
+//! Black-box tests of `saturn-agent`, run against real peers or recordings of them.
 
 mod delivery;
 mod discovery;
@@ -40,7 +40,7 @@ fn free_address() -> String {
     format!("127.0.0.1:{}", free_ports(1)[0])
 }
 
-/// Returns `HOST:PORT`.
+/// Serves the routes on a free port, and returns `HOST:PORT`.
 async fn serve(routes: Router) -> Result<String> {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
@@ -48,7 +48,7 @@ async fn serve(routes: Router) -> Result<String> {
     Ok(address)
 }
 
-/// A target with the one metric `m`, at any path.
+/// Starts a scrape target that exposes the single metric `m` at any path.
 async fn target() -> Result<String> {
     serve(Router::new().fallback(async || "m 1\n")).await
 }
@@ -78,7 +78,7 @@ async fn status_has(agent: &Agent, words: &str) -> Result<()> {
     .await
 }
 
-/// A receiver of remote-write 2.0 that keeps all samples in the order in which they came.
+/// Remote-write 2.0 receiver that keeps all samples in order of arrival.
 struct Receiver {
     url: String,
     samples: Arc<Mutex<Vec<(Labels, Point)>>>,
@@ -89,7 +89,8 @@ impl Receiver {
         Self::objecting(|_| None).await
     }
 
-    /// `object` sees how many samples a request has, and may answer instead.
+    /// Starts a receiver with a hook. `intercept` gets the number of samples in each request, and may return
+    /// a response in place of storing them.
     async fn objecting(
         object: impl Fn(usize) -> Option<Response> + Clone + Send + Sync + 'static,
     ) -> Result<Self> {
@@ -119,13 +120,13 @@ impl Receiver {
         })
     }
 
-    /// For an agent that sends here and only scrapes.
+    /// Returns the configuration of an agent that only scrapes, and sends to this receiver.
     fn config(&self, jobs: Value) -> Value {
         let agent = json!({"interval": "1s", "host": {"profile": "off"}, "containers": "off"});
         json!({"agent": agent, "remote_write": [{"url": format!("{}/api/v1/write", self.url)}], "scrape_configs": jobs})
     }
 
-    /// Times and values of the series whose text begins so.
+    /// Returns the timestamps and values of the series whose string form begins with `start`.
     fn of(&self, start: &str) -> Vec<(i64, f64)> {
         let samples = self.samples.lock();
         let found = samples.iter().filter(|(labels, _)| {
@@ -134,7 +135,7 @@ impl Receiver {
         found.filter_map(|(_, point)| Some((point.time_ms, point.value.as_ref()?.sum()))).collect()
     }
 
-    /// Waits until the last sample of such a series has these bits.
+    /// Waits until the last sample of the series that begins with `start` is bitwise equal to `value`.
     async fn ends_with(&self, start: &str, value: f64) -> Result<()> {
         until(start, async || {
             let samples = self.of(start);

@@ -1,4 +1,4 @@
-//! Rules, alerts and notifications, with the programs that people have.
+//! Black-box tests of rules, alerts and notifications, including real third-party tools.
 
 pub(crate) mod config_api;
 pub(crate) mod late;
@@ -20,20 +20,20 @@ use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Endpoint, now_ms};
 use serde_json::Value;
 
-/// An alert in a notification.
+/// One alert of a received notification.
 #[derive(Clone, Debug)]
 pub(crate) struct Told {
-    /// When it came.
+    /// Arrival time of the notification.
     pub(crate) at_ms: i64,
     /// The header `Idempotency-Key`.
     pub(crate) key: String,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) is_firing: bool,
-    /// Where somebody can say that they take care; empty if nowhere.
+    /// The acknowledgement link, or an empty string if there is none.
     pub(crate) acknowledge_url: String,
 }
 
-/// A webhook that remembers what it is told.
+/// Webhook receiver that records all notifications.
 #[derive(Clone)]
 pub(crate) struct Inbox {
     pub(crate) url: String,
@@ -62,13 +62,13 @@ impl Inbox {
         inbox.told.lock().extend(told);
     }
 
-    /// Everything so far, in the order in which it came.
+    /// Returns all alerts received so far, in order of arrival.
     pub(crate) fn told(&self) -> Vec<Told> {
         self.told.lock().clone()
     }
 }
 
-/// Gives a tenant an Alertmanager configuration.
+/// Sets a tenant's Alertmanager configuration.
 pub(crate) async fn configure(endpoint: &Endpoint, config: &str) -> Result<()> {
     let body = serde_json::json!({ "alertmanager_config": config }).to_string();
     let reply = endpoint.send(endpoint.request("POST", "/am/api/v1/alerts")?.body(body)).await?;
@@ -76,7 +76,7 @@ pub(crate) async fn configure(endpoint: &Endpoint, config: &str) -> Result<()> {
     Ok(())
 }
 
-/// Gives a tenant a group of rules.
+/// Stores a rule group for a tenant.
 pub(crate) async fn set_rules(endpoint: &Endpoint, namespace: &str, group: &str) -> Result<()> {
     let path = format!("/config/v1/rules/{namespace}");
     let reply = endpoint.send(endpoint.request("POST", &path)?.body(group.to_owned())).await?;

@@ -1,4 +1,4 @@
-//! Samples in and answers out, as clients see them.
+//! Black-box tests of the write and query APIs.
 
 pub(crate) mod ack;
 pub(crate) mod aggregation;

@@ -1,4 +1,4 @@
-//! The archive: old samples are read there, and a lost cluster comes back from it.
+//! Black-box tests of the archive: queries of archived samples, and the restore of a lost cluster.
 
 mod backup;
 mod bucket;
@@ -17,11 +17,11 @@ const MINUTE: i64 = 60_000;
 const DAY: i64 = 24 * 60 * MINUTE;
 const JOBS: [&str; 6] = ["api", "cart", "mail", "pay", "search", "shop"];
 const ARCHIVED_WITHIN: Duration = Duration::from_secs(90);
-/// Samples are archived once a compaction has their day.
+/// Short maintenance and archive intervals. Samples are archived once their day has been compacted.
 const INTERVALS: [(&str, Duration); 2] =
     [("maintenance", Duration::from_secs(1)), ("archive", Duration::from_secs(2))];
 
-/// A file with the key of an archive.
+/// Writes an archive key file, and returns its path.
 fn key_file(folder: &Path) -> Result<String> {
     use std::os::unix::fs::PermissionsExt as _;
     let file = folder.join("archive.key");
@@ -30,15 +30,15 @@ fn key_file(folder: &Path) -> Result<String> {
     Ok(file.display().to_string())
 }
 
-/// Where the days begin that tests archive.
+/// Returns the start of the first day that the tests archive.
 fn first_day() -> i64 {
     now_ms().div_euclid(DAY) * DAY - 6 * DAY
 }
 
-/// How many there are. They have been over for a while.
+/// Number of days that the tests archive. The last one ended several days ago.
 const DAYS: i64 = 3;
 
-/// Gauges with a sample each minute of these days. Returns how many samples.
+/// Writes gauges with one sample per minute of these days. Returns the number of samples.
 async fn fill(endpoint: &Endpoint) -> Result<u64> {
     let minutes: Vec<i64> = (0..DAYS * 24 * 60).collect();
     for (job, pace) in JOBS.into_iter().zip(7_u32..) {
@@ -51,7 +51,7 @@ async fn fill(endpoint: &Endpoint) -> Result<u64> {
             ensure!(reply.status == 204, "{reply:?}");
         }
     }
-    // Samples reach the disk with a deletion that finds something.
+    // A deletion that matches a series flushes the samples to disk.
     let gone = [Series::new(&[("__name__", "gone")], &[(first_day(), 1.0)])];
     ensure!(endpoint.write(&gone).await?.status == 204, "written");
     let form = [("match[]", "gone".to_owned())];
@@ -61,14 +61,14 @@ async fn fill(endpoint: &Endpoint) -> Result<u64> {
 }
 
 fn status(cluster: &Cluster, index: usize) -> Result<ArchiveReport> {
-    // It ends with 3 if a node has a problem.
+    // The command exits with code 3 if a node has a problem.
     Ok(serde_json::from_str(&cluster.saturnctl(index, &["archive", "status", "--output", "json"])?)?)
 }
 
-/// Waits until the archive has so many samples, and whole days of all of them.
+/// Waits until the archive holds `samples` samples, all of them in complete days.
 async fn archived(cluster: &Cluster, index: usize, samples: u64) -> Result<()> {
     eventually("the samples are archived", ARCHIVED_WITHIN, async || {
-        // A merge has to come first.
+        // A compaction must run first.
         cluster.saturnctl(index, &["archive", "save"])?;
         let nodes = status(cluster, index)?.nodes;
         let sum = |of: fn(&saturn_proto::report::ArchiveNodeReport) -> u64| nodes.iter().map(of).sum::<u64>();

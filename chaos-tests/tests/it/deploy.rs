@@ -1,4 +1,4 @@
-//! Saturn as it is installed on hosts and on Kubernetes, and what operators watch it with.
+//! Tests the deployment files: host packages, the Helm chart, alert rules and dashboards.
 
 mod apiserver;
 pub(crate) mod chart;

@@ -1,4 +1,4 @@
-//! Clocks, disks, networks and memory that fail.
+//! Fault injection tests for clocks, disks, networks and memory.
 
 pub(crate) mod clocks;
 pub(crate) mod crash;

@@ -1,4 +1,5 @@
-//! Black-box tests: real binaries, real peers, real disks that fail. The file of each folder says what is in it.
+//! Black-box tests with real binaries, real third-party programs and disks that fail. Each module's first
+//! comment describes its tests.
 
 mod access;
 mod agent;

@@ -1,4 +1,4 @@
-//! Nodes that come, go, move and are told different things.
+//! Tests cluster membership: joins, departures, shard moves, recovery and conflicting settings.
 
 pub(crate) mod formats;
 pub(crate) mod guests;

@@ -1,4 +1,4 @@
-//! What is kept for years.
+//! Tests long-term retention and downsampling.
 
 mod downsampled_windows;
 pub(crate) mod kept_samples;

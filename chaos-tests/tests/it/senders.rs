@@ -1,4 +1,4 @@
-//! Every protocol in which samples come: recorded cases, real clients, and what happens to them under faults.
+//! Tests every ingest protocol with recorded requests, with real clients, and under faults.
 
 mod answers;
 mod clients;
@@ -19,7 +19,7 @@ use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A node for each of these files of sources.
+/// Starts a cluster with one node for each of these ingest source configurations.
 async fn cluster_with(sources: &[Value]) -> Result<Cluster> {
     let extra_args =
         ["--storage.tsdb.retention.time=forever", "--cluster.shards=8"].map(str::to_owned).to_vec();
@@ -56,7 +56,7 @@ async fn post(
 
 const JSON: &[(&str, &str)] = &[("content-type", "application/json")];
 
-/// Waits until a query has this one value.
+/// Waits until a query returns this single value.
 pub(crate) async fn shows(endpoint: &Endpoint, query: &str, value: &str) -> Result<()> {
     eventually(query, LIMIT, async || {
         let answer = endpoint.query(query, now_ms()).await?.complete()?;
@@ -66,7 +66,7 @@ pub(crate) async fn shows(endpoint: &Endpoint, query: &str, value: &str) -> Resu
     .await
 }
 
-/// Runs a function of `clients.py`, and returns what it prints.
+/// Runs a function of `clients.py`, and returns its output.
 pub(crate) fn python(args: &[&str]) -> Result<String> {
     let python = peer_binary("dogshell", "datadog, from PyPI")?.with_file_name("python");
     let output = Command::new(python)

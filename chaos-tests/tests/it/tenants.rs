@@ -1,4 +1,4 @@
-//! What tenants may do, what becomes of those who want more, and what they used.
+//! Tests tenant limits, their enforcement, and usage accounting.
 
 pub(crate) mod breaker;
 pub(crate) mod life;

@@ -1,4 +1,4 @@
-//! Everything around the server: its command lines, the demo, the pages, the README.
+//! Tests the tools around the server: the command lines, the demo, the web UI and the README.
 
 pub(crate) mod command_line;
 pub(crate) mod demo;

@@ -1,5 +1,5 @@
-//! `make archive-faults`: an archive that is far away, then gone, and a cluster that comes back from it, as the table in
-//! `docs/reliability.md`.
+//! `make archive-faults`: measures an archive that is slow and then unavailable, and a restore from it.
+//! Writes its table to `docs/reliability.md`.
 
 use std::ops::Range;
 use std::path::Path;
@@ -19,7 +19,7 @@ use tokio::sync::watch;
 const MINUTE: i64 = 60_000;
 const DAY: i64 = 24 * 60 * MINUTE;
 const SERIES: i64 = 100;
-/// The cold query reads 30 of them. The last one is read while the store is gone.
+/// Number of archived days. The cold query reads 30 of them, and the last one is read during the outage.
 const DAYS: i64 = 31;
 const OUTAGE: Duration = Duration::from_secs(600);
 const DELAY: Duration = Duration::from_millis(100);
@@ -27,7 +27,7 @@ const COLD_MAX: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(600);
 const URL: &str = "s3://saturn-tests/one";
 
-/// The way to the store.
+/// The state of the connection to the object store.
 #[derive(Clone, Copy, PartialEq)]
 enum Link {
     Near,
@@ -35,7 +35,7 @@ enum Link {
     Cut,
 }
 
-/// Passes connections on to `target`, as `link` says. Returns its own URL.
+/// Starts a proxy to `target` that delays or cuts connections according to `link`. Returns its URL.
 fn relay(target: String, link: watch::Receiver<Link>) -> Result<String> {
     let socket = TcpSocket::new_v4()?;
     socket.bind("127.0.0.1:0".parse()?)?;
@@ -73,7 +73,7 @@ async fn pass(mut client: TcpStream, target: String, link: watch::Receiver<Link>
 
 struct Trial {
     cluster: Cluster,
-    /// Where the old samples begin.
+    /// The timestamp of the first old sample.
     first_ms: i64,
 }
 
@@ -105,7 +105,7 @@ impl Trial {
         self.cluster.endpoint(0, "old")
     }
 
-    /// A sample each minute of these days.
+    /// Writes one sample per minute for these days.
     async fn fill(&self, days: Range<i64>) -> Result<()> {
         for number in 0..SERIES {
             let sample = |minute: i64| {
@@ -121,7 +121,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Waits until the archive has so many days, each as one object of each shard.
+    /// Waits until the archive has `days` days, each as one object per shard.
     async fn archived(&self, days: i64) -> Result<()> {
         eventually("all days are archived", PATIENCE, async || {
             self.cluster.saturnctl(0, &["archive", "save"])?;
@@ -135,7 +135,7 @@ impl Trial {
         .await
     }
 
-    /// Lets the nodes keep only a few samples of the old days.
+    /// Shortens the retention, so that the nodes keep only downsampled data of the old days.
     async fn release(&self) -> Result<()> {
         self.cluster
             .saturnctl(0, &["tenant", "set", "--tenant", "old", "retention=2d", "retention_half_hours=1y"])?;
@@ -158,7 +158,7 @@ impl Trial {
         self.old().query(&query, self.first_ms + days.end * DAY - 1).await.map(sorted)
     }
 
-    /// A hundred answers, of which some need each sample and others only kept ones.
+    /// Runs a hundred queries, of which some need raw samples and others only downsampled data.
     async fn answers(&self) -> Result<Vec<Answer>> {
         let functions = ["stddev_over_time", "deriv", "max_over_time", "count_over_time"];
         let mut answers = Vec::new();
@@ -172,7 +172,8 @@ impl Trial {
         Ok(answers)
     }
 
-    /// Writes while the store is gone. Returns how many writes were acknowledged, and what an answer said.
+    /// Writes while the object store is unavailable. Returns the number of acknowledged writes, and the
+    /// warning of a query.
     async fn outage(&self, link: &watch::Sender<Link>) -> Result<(usize, String)> {
         let targets: Vec<_> = (0..3).map(|index| self.cluster.endpoint(index, "live")).collect();
         let pause = Duration::from_millis(50);
@@ -180,7 +181,7 @@ impl Trial {
             Writer::start(WriterOptions { number: 1, lanes: 4, targets: targets.clone(), retries: 0, pause });
         link.send(Link::Cut)?;
         let over = tokio::time::sleep(OUTAGE);
-        // It is too old for the nodes, and must stay there all the same.
+        // This day is past the nodes' retention, but must stay on them until it is archived.
         self.fill(DAYS..DAYS + 1).await?;
         let warnings = self.quantiles(DAYS - 1..DAYS).await?.warnings;
         let warning = warnings

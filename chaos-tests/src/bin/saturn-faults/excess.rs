@@ -1,5 +1,5 @@
-//! `make excess`: what becomes of a node that is offered ten times what it can take, and of its other tenants; and of one on
-//! which each sample makes a new series. As tables in `docs/reliability.md`.
+//! `make excess`: measures a node that is offered ten times its peak load, the effect on its other tenants,
+//! and a node on which each sample creates a new series. Writes its tables to `docs/reliability.md`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,32 +8,32 @@ use anyhow::{Result, ensure};
 use saturn_chaos_tests::excess::{FEW_HOSTS, Host, Load, NEW_LABEL, Phase, SAMPLES, Senders, p99};
 use saturn_chaos_tests::write_table;
 
-/// What the node may use of memory.
+/// The node's memory limit.
 const MEMORY_MIB: u64 = 1024;
-/// How long more is offered than a node can take.
+/// Duration of the sustained overload.
 const EXCESS: Duration = Duration::from_secs(120);
 const NORMAL: Duration = Duration::from_secs(20);
-/// What is compared takes turns, and the table has medians of the rounds: the cores and disks of shared machines are faster in one
-/// moment than in the next.
+/// The compared loads alternate, and the table has the medians of the rounds, because the speed of shared
+/// machines varies over time.
 const ROUNDS: u32 = 16;
 const ROUND: Duration = Duration::from_secs(5);
-/// Part of the peak that the node must store beside ten times as much.
+/// The minimum share of its peak that the node must store under ten times that load.
 const STORED_MIN: f64 = 0.8;
-/// Part of the peak that a quiet tenant writes, and how much longer it may wait beside a noisy one: a core that is never idle is
-/// shared in pieces of some milliseconds.
+/// The share of the peak that a quiet tenant writes, and how much longer it may wait beside a noisy one. A
+/// core that is never idle is shared in slices of some milliseconds.
 const QUIET_PART: f64 = 0.05;
 const QUIET_WAITS_LONGER_MAX: f64 = 0.010;
-/// A second is calm if half of its requests take no longer: in a full line they wait for 100 ms.
+/// A second is calm if its median latency is at most this. With a full queue, requests wait for 100 ms.
 const CALM: Duration = Duration::from_millis(25);
-/// So many calm seconds in a row, and the excess is over.
+/// The node has recovered after this many consecutive calm seconds.
 const CALM_SECONDS: usize = 3;
 
 const LOAD: Load = Load::Hosts("load", FEW_HOSTS);
 const QUIET: Load = Load::Hosts("quiet", FEW_HOSTS);
 
-/// What the node of a tenant with many series may use of memory.
+/// The memory limit of the node with a million series.
 const MANY_MEMORY_MIB: u64 = 2048;
-/// So many hosts have a million series.
+/// The number of hosts that have a million series together.
 const MANY_HOSTS: usize = 1_000_000 / SAMPLES;
 const MANY: Load = Load::Hosts("many", MANY_HOSTS);
 /// Each series has a sample every 30 seconds.
@@ -50,7 +50,7 @@ pub(crate) async fn execute(file: &Path) -> Result<()> {
     writes
 }
 
-/// Ten times the peak.
+/// Offers ten times the peak load.
 async fn writes(file: &Path) -> Result<()> {
     let host = Host::start(MEMORY_MIB << 20, 100).await?;
     let mut peaks = vec![host.peak(LOAD, NORMAL).await?];
@@ -72,9 +72,10 @@ async fn writes(file: &Path) -> Result<()> {
     }
     let peak = median(&peaks);
 
-    // A flush takes a quarter of the core, so this is too much at times, and no measure of what is normal.
+    // A flush takes a quarter of the core, so this load sometimes overloads the node and cannot serve as the
+    // baseline.
     let high = host.offer(LOAD, Senders::Wait, 0.7 * peak, NORMAL).await?;
-    // Without a break, and with the same load before and after it.
+    // Sustained overload, with the same baseline load before and after it.
     let before = host.offer(LOAD, Senders::Wait, 0.5 * peak, NORMAL).await?;
     let excess = host.offer(LOAD, Senders::GoOn, 10.0 * peak, EXCESS).await?;
     let after = host.offer(LOAD, Senders::Wait, 0.5 * peak, NORMAL).await?;
@@ -125,13 +126,13 @@ async fn writes(file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// After how many seconds of a phase the node was calm.
+/// Returns after how many seconds of a phase the node was calm.
 fn calm_after(phase: &Phase) -> Option<usize> {
     let halves: Vec<Duration> = phase.medians().into_values().collect();
     halves.windows(CALM_SECONDS).position(|some| some.iter().all(|half| *half <= CALM))
 }
 
-/// A million series, and many new ones each second.
+/// Writes to a million existing series while many new ones arrive each second.
 async fn new_series(file: &Path) -> Result<()> {
     let host = Host::start(MANY_MEMORY_MIB << 20, 100).await?;
     host.write(MANY, MANY_HOSTS).await?;
@@ -176,7 +177,7 @@ fn median_of(rounds: &[Phase], figure: impl Fn(&Phase) -> f64) -> f64 {
     median(&rounds.iter().map(figure).collect::<Vec<_>>())
 }
 
-/// Medians of the rounds, but all requests that were refused, and the most memory.
+/// Formats a table row with the medians of the rounds, the total of rejected requests, and the peak memory.
 fn line(name: &str, rounds: &[Phase]) -> String {
     let milliseconds = |time: Duration| 1000.0 * time.as_secs_f64();
     format!(

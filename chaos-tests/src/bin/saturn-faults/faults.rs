@@ -1,4 +1,5 @@
-//! `make faults`: what faults cost a cluster of three nodes under load, as the table in `docs/reliability.md`.
+//! `make faults`: measures the impact of faults on a cluster of three nodes under load. Writes its table to
+//! `docs/reliability.md`.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -41,7 +42,7 @@ pub(crate) fn execute(file: &Path, seed: Option<usize>) -> Result<()> {
 
 fn line(row: &Row) -> String {
     let seconds = |duration: Duration| format!("{:.1} s", duration.as_secs_f64());
-    // Several nodes may say the same.
+    // Several nodes may report the same finding.
     let mut seen: Vec<String> = row.seen.iter().map(|text| shortened(text)).collect();
     seen.dedup();
     seen.truncate(3);
@@ -58,7 +59,7 @@ fn line(row: &Row) -> String {
     )
 }
 
-/// A finding without what is of this run only.
+/// Removes the paths of this run from a finding, and truncates it.
 fn shortened(text: &str) -> String {
     let without_path = |word| if str::starts_with(word, '/') { "..." } else { word };
     let text = text.replace('|', "/").split(' ').map(without_path).collect::<Vec<_>>().join(" ");

@@ -1,5 +1,5 @@
-//! `make overload`: what clients without manners cost a node, and those who behave beside them, as the table in
-//! `docs/reliability.md`.
+//! `make overload`: measures the impact of misbehaving clients on a node and on a well-behaved client. Writes
+//! its table to `docs/reliability.md`.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -8,13 +8,13 @@ use anyhow::{Result, ensure};
 use saturn_chaos_tests::abuse::{Abuse, Bill, Victim};
 use saturn_chaos_tests::write_table;
 
-/// How long what does not end by itself lasts.
+/// Duration of the scenarios that do not end by themselves.
 const LASTING: Duration = Duration::from_secs(12);
-/// Series that queries ask for.
+/// Number of series that queries read.
 const SERIES: usize = 100_000;
-/// What the node may use of memory.
+/// The node's memory limit.
 const MEMORY_MIB: u64 = 1024;
-/// At least this part of a bystander's writes must be accepted.
+/// The minimum share of the well-behaved client's writes that must be accepted.
 const ACCEPTED_MIN: f64 = 0.95;
 
 #[tokio::main]

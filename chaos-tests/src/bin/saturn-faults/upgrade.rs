@@ -1,5 +1,5 @@
-//! `make upgrade OLD=FILE`: a cluster of an older version becomes this one, node by node and half way back again, while it
-//! is written to and read.
+//! `make upgrade OLD=FILE`: a rolling upgrade from an older release, with a partial rollback, under write and
+//! read load.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,17 +13,18 @@ use saturn_chaos_tests::{
 const TENANT: &str = "demo";
 /// Samples that must be acknowledged after each step, and how long that may take.
 const ACKED: (usize, Duration) = (2000, Duration::from_secs(60));
-/// How soon all speak the new level of metadata.
+/// How soon all nodes must use the new metadata version.
 const SPEAK_WITHIN: Duration = Duration::from_secs(30);
 
-/// Gives the old version samples of three days ago, and has it write them into its table files. Returns their last time.
+/// Writes samples from three days ago to the old release, and has it flush them to table files. Returns their
+/// last timestamp.
 async fn store_history(endpoint: &Endpoint) -> Result<i64> {
     let end = now_ms() - 3 * 86_400_000;
     let samples: Vec<_> =
         (-5000..=0).map(|step: i32| (end + i64::from(step) * 15_000, f64::from(step).sin())).collect();
     let series = ["history", "gone"].map(|name| Series::new(&[("__name__", name)], &samples));
     ensure!(endpoint.write(&series).await?.status == 204, "the old version takes no samples");
-    // A deletion that finds something flushes.
+    // A deletion that matches samples triggers a flush.
     let deleted =
         endpoint.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "gone".to_owned())]).await?;
     ensure!(deleted.status == 204, "{deleted:?}");
@@ -78,7 +79,7 @@ pub(crate) async fn execute(old: PathBuf) -> Result<()> {
         Ok(Some(()))
     })
     .await?;
-    // What was written at both levels is read by a start at the new one.
+    // Restart all nodes, so that the new release reads metadata that was written in both versions.
     for index in 0..3 {
         cluster.terminate(index).await?;
         cluster.restart(index).await?;

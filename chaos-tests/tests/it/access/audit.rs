@@ -1,4 +1,4 @@
-//! The audit log shows who did what, and whether it was changed.
+//! Tests that the audit log records callers and their actions, and that tampering is detected.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use saturn_chaos_tests::Cluster;
 
 use super::keys::{closed, create, id};
 
-/// So many wrong credentials of one address are answered within a minute.
+/// Number of failed authentications per minute from one address before it is throttled.
 const FAILURES_MAX: usize = 20;
 
 fn verify(cluster: &Cluster, dir: &Path) -> Result<Output> {
@@ -30,10 +30,11 @@ async fn the_log_has_who_did_what_and_shows_if_it_was_changed() -> Result<()> {
     let number = id(&key)?;
     let wrong = |guess: usize| format!("saturn_{number}_{guess:064}");
     for guess in 0..FAILURES_MAX {
-        // Programs with an old key are no guessers.
+        // Repeating the same wrong key counts as one failure, so a client with an old key is not throttled.
         ensure!(query(&wrong(guess)).await? == 401 && (guess > 0 || query(&wrong(guess)).await? == 401));
     }
-    // Whoever guesses is not even told any more whether that is right; others at the same address go on.
+    // A throttled client no longer learns whether a guess is right. Other clients at the same address still
+    // work.
     ensure!(query(&wrong(99)).await? == 429 && query("another guess").await? == 429);
     ensure!(query(&key).await? == 200);
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "a", "retention=1y"])?;

@@ -1,4 +1,4 @@
-//! No endpoint shows a tenant anything of another one.
+//! Tests that no endpoint leaks one tenant's data to another.
 
 use anyhow::{Context as _, Result, ensure};
 use prost::Message as _;
@@ -9,12 +9,12 @@ use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
 
 use super::keys::{closed, create};
 
-/// The page that lists all endpoints: a test of the server compares it with the router.
+/// The document that lists all endpoints. A test of the server compares it with the router.
 const PAGE: &str = "../docs/reference/endpoints.md";
-/// The other tenant, and what all of its series have in their names and labels.
+/// The other tenant's name, which also occurs in the names and labels of all its series.
 const OTHER: &str = "zebra";
 const EVERYTHING: &str = r#"{__name__=~".+"}"#;
-/// Ways to name a tenant, of which most try to get at the other one: a prefix of the path, and a header.
+/// Ways to name a tenant, as a path prefix and a header value. Most of them try to reach the other tenant.
 const WAYS: [(&str, &str); 12] = [
     ("", ""),
     ("/prometheus", ""),
@@ -37,7 +37,7 @@ fn endpoints() -> Result<Vec<String>> {
     Ok(rows.filter_map(|row| Some(row.split('`').nth(1)?.to_owned())).collect())
 }
 
-/// A path with each of the values that its parameters could have.
+/// Expands a path with each of the values that its parameters could have.
 fn filled(path: &str) -> Vec<String> {
     if !path.contains('{') {
         return vec![path.to_owned()];
@@ -49,7 +49,7 @@ fn filled(path: &str) -> Vec<String> {
     ["__name__", "job", OTHER, "mine", "drain"].map(fill).into()
 }
 
-/// A tenant that asks for all that it can think of.
+/// A client of one tenant that tries every request to read another tenant's data.
 struct Curious {
     client: Client,
     url: String,
@@ -122,9 +122,9 @@ async fn no_endpoint_shows_a_tenant_anything_of_another_one() -> Result<()> {
                 let (status, headers) = (reply.status(), format!("{:?}", reply.headers()));
                 let body = String::from_utf8_lossy(&reply.bytes().await?).into_owned();
                 let shown = format!("{method} {path} {way:?}: {status} {headers} {body}");
-                // Nothing that this tenant may not do is done, or it would be 5xx.
+                // Forbidden requests must not be executed, which would give a 5xx status.
                 ensure!(!status.is_server_error() && !body.contains("zebra_total"), "{shown}");
-                // A refusal repeats what the request itself named.
+                // An error may repeat the name that the request itself contained.
                 let named = format!("{path}{way:?}").contains("ebra") && status.is_client_error();
                 ensure!(named || !format!("{headers}{body}").contains(OTHER), "{shown}");
                 asked += 1;
@@ -133,7 +133,7 @@ async fn no_endpoint_shows_a_tenant_anything_of_another_one() -> Result<()> {
         }
     }
     ensure!(asked > 2000 && found > 40, "{found} of {asked} requests found the tenant's own samples");
-    // They are still there: otherwise this test shows nothing.
+    // The samples must still exist, or this test proves nothing.
     let query = format!("{}/api/v1/query?query=zebra_total", cluster.url(0));
     let reply = mine.client.get(query).bearer_auth(&theirs).send().await?;
     ensure!(reply.text().await?.contains("zebra_total"));

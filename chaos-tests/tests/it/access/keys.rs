@@ -1,4 +1,4 @@
-//! API keys: what they allow, on which nodes, and for how long.
+//! Tests of API keys: their scopes, their propagation to all nodes, and their expiry and revocation.
 
 use std::time::{Duration, Instant};
 
@@ -9,17 +9,17 @@ use saturn_chaos_tests::{Cluster, ClusterOptions, Signal, Tolerance, eventually,
 use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// A node that hears from the others must know within this time that a key is revoked.
+/// A connected node must learn of a revocation within this time.
 const REVOKED_WITHIN: Duration = Duration::from_secs(10);
-/// A node that hears from nobody refuses changes after this time. The default is a minute.
+/// An isolated node rejects changes after this time. The default is a minute.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(15);
 
-/// Nodes that let nobody in without a credential.
+/// Starts a cluster that rejects unauthenticated clients.
 pub(crate) async fn closed(nodes: usize) -> Result<Cluster> {
     closed_with(nodes, &[]).await
 }
 
-/// The same with shorter intervals: see `ClusterOptions`.
+/// Starts such a cluster with shorter intervals. See `ClusterOptions`.
 pub(crate) async fn closed_with(nodes: usize, intervals: &[(&'static str, Duration)]) -> Result<Cluster> {
     let extra_args = vec!["--http.allow-anonymous=false".to_owned(), "--web.enable-admin-api".to_owned()];
     let options = ClusterOptions {
@@ -82,12 +82,12 @@ async fn a_key_allows_what_it_says_and_nothing_else() -> Result<()> {
     ensure!(reader.write(0, "mine").await? == 403);
     ensure!(reader.ask(0, "/api/v1/query?query=mine").await?.1.contains("mine"));
     ensure!(writer.ask(0, "/api/v1/query?query=mine").await?.0 == 403);
-    // The tenant comes from the key; a path can only say the same.
+    // The tenant comes from the key. A path may only name the same tenant.
     ensure!(reader.ask(0, "/t/a/api/v1/query?query=mine").await?.1.contains("mine"));
     ensure!(reader.ask(0, "/t/b/api/v1/query?query=mine").await?.0 == 403);
     ensure!(both.ask(0, "/api/v1/query?query=mine").await?.0 == 400);
     ensure!(both.ask(0, "/t/b/api/v1/query?query=mine").await?.0 == 200);
-    // What concerns the whole cluster is for those who may see all of it.
+    // Cluster-wide endpoints require a key for all tenants.
     for path in ["/metrics", "/api/v1/status/ring", "/api/v1/status/config", "/api/v1/admin/keys"] {
         ensure!(reader.ask(0, path).await?.0 == 403, "{path}");
     }
@@ -96,7 +96,7 @@ async fn a_key_allows_what_it_says_and_nothing_else() -> Result<()> {
     ensure!(reader.post(0, "/api/v1/admin/tsdb/delete_series?match[]=mine").await? == 403);
     ensure!(admin.post(0, "/t/a/api/v1/admin/tsdb/delete_series?match[]=mine").await? == 204);
 
-    // A page of another site cannot use what a browser sends by itself.
+    // A page of another site cannot use the credentials that a browser sends automatically.
     let foreign = Client::new().post(format!("{}/api/v1/admin/repair", cluster.url(0)));
     let foreign = foreign.bearer_auth(&admin.key).header("Sec-Fetch-Site", "cross-site").send().await?;
     ensure!(foreign.status() == 403);
@@ -130,7 +130,7 @@ async fn keys_end_on_all_nodes_and_a_node_that_is_cut_off_changes_nothing() -> R
     let used = listed.as_array().context("a list")?.iter().filter(|key| key["lastUsed"].is_string()).count();
     ensure!(used == 1, "{listed}");
 
-    // For a while, both secrets are good.
+    // During the overlap, both secrets are valid.
     let renewed = cluster.saturnctl(1, &["key", "rotate", id(&writer)?, "--overlap", "3s"])?;
     let renewed = renewed.trim().to_owned();
     ensure!(status(&cluster, 2, &writer).await? == 204 && status(&cluster, 2, &renewed).await? == 204);
@@ -140,7 +140,7 @@ async fn keys_end_on_all_nodes_and_a_node_that_is_cut_off_changes_nothing() -> R
     .await?;
     ensure!(status(&cluster, 2, &renewed).await? == 204);
 
-    // The third node stands still while the key is revoked, and hears of it as soon as it goes on.
+    // The third node is suspended while the key is revoked, and learns of it as soon as it resumes.
     cluster.process(2)?.signal(Signal::Stop)?;
     cluster.saturnctl(0, &["key", "revoke", id(&renewed)?]).ok();
     for node in 0..2 {
@@ -154,7 +154,7 @@ async fn keys_end_on_all_nodes_and_a_node_that_is_cut_off_changes_nothing() -> R
     .await?;
     ensure!(resumed.elapsed() < REVOKED_WITHIN);
 
-    // Alone, it takes samples that it can verify, and no changes.
+    // An isolated node accepts writes with keys that it can verify, but no changes.
     let writer = create(&cluster, &["--scope", "write", "--tenant", "a"])?;
     cluster.kill9(0)?;
     cluster.kill9(1)?;
@@ -165,7 +165,7 @@ async fn keys_end_on_all_nodes_and_a_node_that_is_cut_off_changes_nothing() -> R
     })
     .await?;
     ensure!(admin.ask(2, "/api/v1/status/ring").await?.0 == 200);
-    // Two of three replicas are gone, so the samples have no quorum; but the key is known.
+    // Two of three replicas are gone, so the write has no quorum, but the key is accepted.
     ensure!(status(&cluster, 2, &writer).await? == 503, "a key that it can verify is refused");
     cluster.restart(0).await?;
     cluster.restart(1).await?;

@@ -1,4 +1,5 @@
-//! The isolation parameters and headers of other systems are applied or rejected, and never ignored.
+//! Tests that the isolation parameters and headers of other systems are either applied or rejected, but never
+//! ignored.
 
 use anyhow::{Context as _, Result, ensure};
 use prost::Message as _;
@@ -43,7 +44,7 @@ async fn write_team(endpoint: &Endpoint, team: &str, now_ms: i64) -> Result<()> 
     Ok(())
 }
 
-/// Asks an endpoint for all series, with `filter` in the URL or in the form.
+/// Requests all series from an endpoint, with `filter` in the URL or in the form.
 async fn ask(
     endpoint: &Endpoint,
     path: &str,
@@ -97,7 +98,7 @@ async fn no_endpoint_shows_series_that_a_filter_excludes() -> Result<()> {
                 if reply.status == 400 && reply.text.contains("extra_") && !reply.text.contains("zebra") {
                     continue;
                 }
-                // These two repeat the filter itself.
+                // These two endpoints echo the filter itself.
                 let text = reply.text.replace("team!=\\\"zebra", "").replace("heron|zebra", "");
                 ensure!(!text.contains("zebra"), "{shown}");
                 ensure!(!shows_series || (reply.status == 200 && text.contains("heron")), "{shown}");
@@ -137,7 +138,7 @@ async fn filters_combine_and_are_part_of_the_cache_key() -> Result<()> {
         ensure!(cluster.endpoint(0, tenant).write(&series).await?.status == 204);
     }
     let time = (now_ms / 1000).to_string();
-    // The tenant, the filters in the URL and in the form, and the sum.
+    // Each case is a tenant, the filters in the URL and in the form, and the expected sum.
     let cases = [
         ("shop", "", None, Some("15")),
         ("shop", "extra_label=team=a", None, Some("3")),

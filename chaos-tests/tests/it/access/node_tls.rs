@@ -1,4 +1,4 @@
-//! Nodes recognise each other by certificates, and a cluster gets them without a pause.
+//! Tests mutual TLS between nodes, and that a running cluster can enable it without downtime.
 
 use std::path::Path;
 use std::time::Duration;
@@ -51,7 +51,8 @@ async fn a_cluster_gets_certificates_node_by_node_and_then_refuses_others() -> R
         write_and_read(&cluster, &format!("only_{index}")).await?;
     }
 
-    // A node without a certificate, and one with the certificate of another authority, stay outside.
+    // A node without a certificate cannot join, nor can a node whose certificate comes from another
+    // authority.
     let foreign = cluster.folder().join("foreign");
     create(&cluster, &foreign)?;
     let (plain, stranger) = (cluster.add("zone-1"), cluster.add("zone-2"));

@@ -1,4 +1,4 @@
-//! What people have already works over TLS with keys: Prometheus, vmagent and promtool.
+//! Tests that Prometheus, vmagent and promtool work over TLS with API keys.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Roles: of people whom an OpenID provider knows, and of programs with its tokens or a certificate.
+//! Tests roles for users who sign in with OpenID Connect, and for programs with a provider's token or a
+//! client certificate.
 
 use std::process::Command;
 
@@ -15,7 +16,7 @@ const PEOPLE: [&str; 3] = [
     r#"{"sub": "3", "email": "eve@example.com", "groups": []}"#,
 ];
 
-/// A provider that takes every password.
+/// Mock OpenID provider that accepts any password.
 struct Provider {
     url: String,
     _process: Process,
@@ -37,7 +38,7 @@ impl Provider {
     }
 }
 
-/// A browser that goes only where it is told.
+/// HTTP client that keeps cookies and does not follow redirects.
 struct Browser {
     client: Client,
     cookies: Vec<String>,
@@ -73,7 +74,7 @@ fn location(answer: &Response) -> Result<String> {
     Ok(to.to_str()?.to_owned())
 }
 
-/// Signs a person in; returns the browser, and the answer at the end.
+/// Signs a user in. Returns the browser and the final response.
 async fn sign_in(node: &Node, sub: &str) -> Result<(Browser, Response)> {
     let client = node.builder()?.redirect(redirect::Policy::none()).build()?;
     let mut browser = Browser { client, cookies: Vec::new() };
@@ -82,13 +83,13 @@ async fn sign_in(node: &Node, sub: &str) -> Result<(Browser, Response)> {
     let provider = location(&browser.open(&node.url(&location(&page)?), None).await?)?;
     let back = location(&browser.open(&provider, Some(&[("sub", sub)])).await?)?;
     let answer = browser.open(&back, None).await?;
-    // The same link again, from a browser that did not begin.
+    // Replay the link from a browser that did not start the sign-in.
     let stolen = browser.client.get(&back).send().await?;
     ensure!(stolen.status() == 403, "{stolen:?}");
     Ok((browser, answer))
 }
 
-/// A token as the provider gives it to a program of this person.
+/// Gets the token that the provider issues to a program acting for this user.
 async fn token(provider: &Provider, sub: &str) -> Result<String> {
     let client = Client::builder().redirect(redirect::Policy::none()).build()?;
     let query =
@@ -126,14 +127,14 @@ async fn people_sign_in_and_may_do_what_their_groups_may() -> Result<()> {
         Ok((is_ready && status(client.get(node.url("/-/sign-in"))).await? == 200).then_some(()))
     })
     .await?;
-    // Programs are not sent to a page.
+    // API clients are not redirected to the sign-in page.
     ensure!(status(client.get(node.url("/metrics"))).await? == 401);
 
     let (mut ann, answer) = sign_in(&node, "1").await?;
     ensure!(location(&answer)? == "/api/v1/status/buildinfo?a=b");
     ensure!(ann.open(&node.url("/metrics"), None).await?.status() == 200);
     ensure!(ann.open(&node.url("/api/v1/admin/repair"), Some(&[])).await?.status() == 200);
-    // A page of another site cannot use her session to change anything.
+    // A cross-site request cannot use the user's session to change anything.
     let forged = ann.client.post(node.url("/api/v1/admin/repair")).header("cookie", ann.cookies.join("; "));
     ensure!(status(forged.header("sec-fetch-site", "cross-site")).await? == 403);
     let (mut bob, _) = sign_in(&node, "2").await?;
@@ -147,7 +148,7 @@ async fn people_sign_in_and_may_do_what_their_groups_may() -> Result<()> {
     bob.open(&node.url("/-/sign-out"), None).await?;
     ensure!(location(&bob.open(&node.url("/metrics"), None).await?)?.starts_with("/-/sign-in"));
 
-    // A program with a token of the provider, and one with a certificate.
+    // One client with a token from the provider, and one with a certificate.
     let bearer = token(&provider, "2").await?;
     let query = |tenant: &str| client.get(node.url(&format!("/t/{tenant}/api/v1/query?query=1")));
     ensure!(status(query("payments").bearer_auth(&bearer)).await? == 200);

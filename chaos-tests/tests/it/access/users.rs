@@ -1,4 +1,4 @@
-//! Users, passwords and certificates of the HTTP API.
+//! Tests basic authentication and client certificates on the HTTP API.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +10,7 @@ use reqwest::{Certificate, Client, ClientBuilder, Identity, RequestBuilder, Stat
 use saturn_chaos_tests::{Cluster, ClusterOptions, Prometheus, PrometheusOptions, Tolerance, eventually};
 
 pub(super) const LIMIT: Duration = Duration::from_secs(30);
-/// Least cost of bcrypt: the tests are not about its slowness.
+/// Minimum bcrypt cost, which keeps the tests fast.
 const COST: u32 = 4;
 
 pub(super) type Authority = CertifiedIssuer<'static, KeyPair>;
@@ -21,7 +21,7 @@ pub(super) fn authority() -> Result<Authority> {
     Ok(CertifiedIssuer::self_signed(params, KeyPair::generate()?)?)
 }
 
-/// A certificate for a name, and its key.
+/// Returns a certificate for a name, and its private key.
 pub(super) fn certificate(name: &str, authority: &Authority) -> Result<[String; 2]> {
     let key = KeyPair::generate()?;
     let certificate = CertificateParams::new([name.to_owned()])?.signed_by(&key, authority)?;
@@ -36,7 +36,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// `settings`: what the file has besides the certificate.
+    /// Starts a node. `settings` is appended to the web configuration file, after the server certificate.
     pub(super) async fn start(settings: &str) -> Result<Self> {
         Self::start_with(settings, ClusterOptions::default()).await
     }
@@ -66,7 +66,7 @@ impl Node {
         format!("https://{}{path}", self.cluster.http_address(0))
     }
 
-    /// A client that trusts the node.
+    /// Returns a builder for a client that trusts the node's certificate.
     pub(super) fn builder(&self) -> Result<ClientBuilder> {
         let authority = Certificate::from_pem(self.authority.pem().as_bytes())?;
         Ok(Client::builder().no_proxy().tls_certs_only([authority]))
@@ -97,7 +97,7 @@ fn user(password: &str) -> Result<String> {
 }
 
 async fn only_pages_are_open(node: &Node, client: &Client) -> Result<()> {
-    // The pages ask for the password themselves; they hold no data.
+    // The web UI holds no data, and prompts for the password itself.
     ensure!(status(client.get(node.url("/"))).await? == 200);
     for path in [
         "/metrics",
@@ -165,7 +165,7 @@ async fn a_prometheus_writes_over_tls_and_nobody_reads_without_a_password() -> R
     .await?;
     drop(prometheus);
 
-    // The old password ends without a restart; a broken file changes nothing.
+    // The old password stops working without a restart. An invalid file changes nothing.
     node.configure(&user("battery staple")?)?;
     let page = node.url("/metrics");
     let is_good = async |password| {

@@ -1,4 +1,5 @@
-//! Outages, kills and bad answers. The agent's count of its own rounds shows whether one is missing.
+//! Tests the agent's delivery through outages, kills and error responses. Gaps in the agent's own collection
+//! counter reveal lost samples.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,16 +20,16 @@ use serde_json::json;
 use super::{Receiver, free_address, items, serve, small_cluster, status_has, text, until};
 
 const ROUNDS: &str = "saturn_agent_rounds_total";
-/// Of the host, its processes, its containers and the agent.
+/// Collections per tick: the host, its processes, its containers and the agent itself.
 const ROUNDS_A_TICK: f64 = 4.0;
-/// An hour at 15 s, in three lives.
+/// Ticks per run of the agent. Three runs make up one hour at an interval of 15 s.
 const TICKS_A_LIFE: f64 = 80.0;
 
-/// The way to a receiver.
+/// Proxy in front of a receiver, which can simulate an outage.
 #[derive(Default)]
 struct Road {
     is_blocked: AtomicBool,
-    /// Of each write that was stored: whether it was of the backlog.
+    /// For each stored write, whether it came from the replay queue.
     replays: Mutex<Vec<bool>>,
 }
 
@@ -53,7 +54,7 @@ async fn road_to(receiver: &str) -> Result<(Arc<Road>, String)> {
     Ok((road, format!("http://{}", serve(Router::new().fallback(pass)).await?)))
 }
 
-/// Waits until the agent has taken so many more ticks, and returns its count.
+/// Waits for `ticks` more ticks of the agent, and returns its collection counter.
 async fn after_ticks(listen: &str, ticks: f64) -> Result<f64> {
     let (endpoint, mut first) = (Endpoint::plain(&format!("http://{listen}")), None);
     eventually("time passes", super::LIMIT, async || {
@@ -68,7 +69,8 @@ async fn after_ticks(listen: &str, ticks: f64) -> Result<f64> {
     .await
 }
 
-/// Fails unless there is every count of each life, at least up to these. Under systemd one more round comes each minute.
+/// Fails unless each run of the agent has every counter value, at least up to its entry in `ends`. Under
+/// systemd there is one extra collection per minute.
 fn ensure_whole(counts: &[f64], ends: &[f64]) -> Result<()> {
     let lives: Vec<_> =
         counts.chunk_by(|a, b| (ROUNDS_A_TICK..2.0 * ROUNDS_A_TICK).contains(&(b - a))).collect();
@@ -179,7 +181,7 @@ async fn an_endpoint_that_hangs_gives_way_to_the_next_priority() -> Result<()> {
     let endpoints = json!([{"url": format!("http://{spare}"), "priority": 1}, format!("http://{}", silent.local_addr()?)]);
     let agent =
         Agent::start(json!({"agent": {"endpoints": endpoints, "protocol": "rows", "interval": "1s"}}))?;
-    // It understands neither rows nor remote-write 2.0.
+    // The fallback receiver supports neither the compact protocol nor remote-write 2.0.
     until("VictoriaMetrics has samples", async || {
         let exported = Endpoint::plain(&format!("http://{spare}"))
             .get("/api/v1/export", &[("match[]", "node_load1")])

@@ -1,4 +1,4 @@
-//! Discovery: against recorded answers, and against the real etcd and ZooKeeper.
+//! Tests service discovery against recorded API responses, and against real etcd and ZooKeeper servers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -111,7 +111,8 @@ fn create_nodes(server: &str, nodes: &Value) -> Result<()> {
     Ok(())
 }
 
-/// vmagent, which some cases are from, has fewer labels of discovery than Prometheus, and adds a default port.
+/// Compares two targets. Some cases were recorded from vmagent, which has fewer discovery labels than
+/// Prometheus and adds a default port.
 fn is_same(ours: &Value, theirs: &Value) -> bool {
     let has_no_port = !text(&theirs["discovered"]["__address__"]).contains(':');
     let labels = pairs(&theirs["labels"])
@@ -188,7 +189,8 @@ async fn changes_in_etcd_and_zookeeper_arrive_and_their_deaths_remove_nothing() 
     Ok(())
 }
 
-/// The first list has the pod a; its watch adds b, and then ends with "gone". The second list has b and c.
+/// The first list returns pod a. Its watch adds b, and then ends with "gone". The second list returns b and
+/// c.
 #[tokio::test]
 async fn annotated_pods_of_the_own_node_are_followed_through_watches_that_expire() -> Result<()> {
     let (receiver, address, phase) =
@@ -226,7 +228,7 @@ async fn annotated_pods_of_the_own_node_are_followed_through_watches_that_expire
     Ok(())
 }
 
-/// It asks every port, so it gets a network of its own.
+/// The `discover` command probes every port, so the test runs it in a private network.
 #[tokio::test]
 async fn discover_makes_jobs_of_local_ports_and_relabel_explains_them() -> Result<()> {
     let agent = Agent::new(json!({"agent": {"instance": "h"}}))?;

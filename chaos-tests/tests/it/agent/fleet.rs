@@ -1,4 +1,5 @@
-//! The inventory, silent hosts, and remote configurations that are good and wrong.
+//! Tests fleet management: the inventory, silent hosts, and the rollout of valid and broken remote
+//! configurations.
 
 use std::time::{Duration, Instant};
 
@@ -11,13 +12,13 @@ use super::{free_address, small_cluster, target, until};
 use crate::senders::shows;
 use crate::tools::pages::travel;
 
-/// Those who name no tenant have this one.
+/// The tenant of requests that name none.
 const TENANT: &str = "anonymous";
 
-/// With the default times, all agents return from a wrong configuration within this time.
+/// With the default intervals, all agents roll back a broken configuration within this time.
 const ROLLED_BACK_WITHIN: Duration = Duration::from_mins(4);
 
-/// How many times shorter than the default ones the agents' times are.
+/// Factor by which the agents' default intervals are shortened.
 fn time_scale() -> u32 {
     if std::env::var_os("SATURN_TEST_REAL_TIME").is_some() { 1 } else { 15 }
 }

@@ -1,4 +1,5 @@
-//! The metrics of hosts: of node_exporter's fixtures, and of this one beside a real node_exporter.
+//! Compares the agent's host metrics with those of node_exporter, on node_exporter's fixtures and on the live
+//! host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,20 +13,22 @@ use serde_json::json;
 
 use super::{Receiver, items, text, until};
 
-/// What the agent has of the fixtures, all of it.
+/// Name prefixes of the metrics that the agent must collect completely from the fixtures.
 const COLLECTED: &str = "arp bonding boot context cooling cpu_core cpu_guest cpu_package cpu_scaling cpu_seconds disk \
     dmi edac entropy filefd forks hwmon intr load md memory netstat network nf_ os pressure procs schedstat sockstat \
     softnet thermal time_clocksource udp vmstat zfs_arc zfs_zpool_state textfile_scrape_error";
-/// What the recording has from other collectors or from its live host, and the devices that it leaves out.
+/// Series in the recording that come from other collectors or from its live host, and devices that the
+/// recording excludes.
 const NOT_COMPARED: [&str; 6] =
     ["memory_numa", "bogus", r#"device="lo""#, r#"device="nope""#, r#"device="dmz""#, r#"device="int""#];
 
-/// Values by the texts of their series.
+/// Parses an exposition into values by series.
 fn samples(page: &str) -> BTreeMap<String, f64> {
     let lines = page.lines().filter(|line| !line.starts_with('#')).map(|line| {
         let mut line = Line::parse(line).expect(line);
         for (name, value) in &mut line.labels {
-            // Scraping writes bounds anew, and Go replaces a run of invalid bytes as one.
+            // Scraping reformats bucket bounds, and Go replaces a run of invalid bytes with a single
+            // character.
             let bound = value.parse::<f64>().ok().filter(|_| name == "le" || name == "quantile");
             *value = bound.map_or(value.replace('\u{fffd}', ""), |bound| bound.to_string());
         }
@@ -81,7 +84,7 @@ async fn conformance_the_fixtures_give_what_node_exporter_makes_of_them() -> Res
         };
         // node_exporter drops a metric whose help differs between two files. The agent keeps its samples.
         if name != "metrics_merge_different_help" {
-            // It also makes up a sum and a count of 0 for a summary that has none.
+            // node_exporter also adds a sum and a count of 0 to a summary that has none.
             let is_made_up = |series: &str| series.contains(r#"handler="foo", rule_type"#);
             let is_of_files = |series: &str| {
                 !series.starts_with("node_") && !is_made_up(series) || series == "node_textfile_scrape_error"
@@ -105,14 +108,15 @@ async fn conformance_this_host_looks_as_it_does_to_node_exporter() -> Result<()>
     let of = |samples: &BTreeMap<String, f64>, metric: &str| {
         samples.keys().filter(|series| series.split('{').next() == Some(metric)).cloned().collect::<Vec<_>>()
     };
-    // Gauges move, and one of them may be far off for a moment.
+    // Gauges change, so a single reading may be far off.
     until("all values lie between two of node_exporter", async || {
         let (before, page, after) =
             (scrape().await?, agent.says(&["once", "--profile=full"]).await?, scrape().await?);
         let (ours, mut compared) = (samples(&page), 0);
         for metric in items(&known).iter().filter(|metric| metric["collector"] != "agent") {
             let (name, kind) = (text(&metric["metric"]), text(&metric["type"]));
-            // An interface that does not know its speed has none. Later versions leave out zram.
+            // An interface with an unknown speed has no speed metric. Later versions of node_exporter omit
+            // zram.
             for series in of(&before, name)
                 .iter()
                 .filter(|series| before[*series] != -125_000.0 && !series.contains("zram"))
@@ -121,7 +125,7 @@ async fn conformance_this_host_looks_as_it_does_to_node_exporter() -> Result<()>
                     kind == "untyped" || page.contains(&format!("# TYPE {name} {kind}\n")),
                     "{name} is no {kind}"
                 );
-                // These have more labels in later versions.
+                // These metrics have more labels in later versions of node_exporter.
                 if !["node_disk_info", "node_network_info"].contains(&name) {
                     let (a, b, value) = (
                         before[series],
@@ -129,7 +133,7 @@ async fn conformance_this_host_looks_as_it_does_to_node_exporter() -> Result<()>
                         *ours.get(series).context(series.clone())?,
                     );
                     let slack = match name {
-                        // The scrapes themselves have sockets and files.
+                        // The scrapes themselves open sockets and files.
                         "node_netstat_Tcp_CurrEstab" | "node_sockstat_TCP_mem" | "node_filefd_allocated" => {
                             1024.0
                         }

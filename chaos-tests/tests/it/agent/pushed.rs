@@ -1,4 +1,5 @@
-//! What programs give to the agent: through gateways, by StatsD and OTLP, and as scripts. Totals outlive a kill.
+//! Tests samples that are pushed to the agent (gateway mode, StatsD and OTLP) or produced by scripts, and
+//! that totals survive a kill.
 
 use std::net::UdpSocket;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Scrapes: those that were recorded of Prometheus, targets that come and go, groups, and credentials.
+//! Tests scraping: cases recorded from Prometheus, target churn, agent groups and credentials.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use super::{Receiver, STALE, free_address, items, pairs, serve, status_has, target, text, until};
 
-/// The headers of all requests by their paths, with `:query`.
+/// The headers of all received requests by path. The query string is stored as `:query`.
 type Requests = Arc<Mutex<BTreeMap<String, Vec<Value>>>>;
 
 async fn play(response: &Value, now: i64) -> Result<Response<Body>> {
@@ -38,7 +38,7 @@ async fn play(response: &Value, now: i64) -> Result<Response<Body>> {
     })
 }
 
-/// Answers at the name of each case with its responses, and then with the last one again.
+/// Serves each case's responses in order under the case's name, and then repeats the last response.
 async fn recorded_targets(cases: Arc<Value>, requests: Requests, now: i64) -> Result<String> {
     let answer = async move |uri: Uri, headers: HeaderMap| {
         let mut request: Value =
@@ -65,7 +65,8 @@ fn job_of(case: &Value, address: &str) -> Result<Value> {
     Ok(job)
 }
 
-/// A sample as the recordings have it. The tests of pages compare the buckets of histograms.
+/// Converts a sample to the format of the recordings. Histogram buckets are compared by the exposition
+/// parser's tests.
 fn described((labels, point): &(Labels, Point), now: i64) -> Value {
     let mut sample = json!({"labels": labels.iter().collect::<Value>()});
     match &point.value {
@@ -126,7 +127,8 @@ fn check_scrapes(case: &Value, receiver: &Receiver, log: &str, now: i64) -> Resu
             if let Some(histogram) = sample.get_mut("histogram") {
                 *histogram = text(histogram).split(", ").take(2).collect::<Vec<_>>().join(", ").into();
             }
-            // Prometheus leaves it to its store to refuse the second of two. The agent has none, and does it itself.
+            // Prometheus relies on its storage to reject a duplicate sample. The agent has no storage, so it
+            // drops the duplicate itself.
             expected.entry(Labels::from_pairs(pairs(&sample["labels"]))?).or_insert(sample);
         }
         ensure!(ours == expected, "{ours:?} instead of {expected:?}");
@@ -188,7 +190,7 @@ async fn series_end_when_their_target_goes_even_while_the_agent_is_down() -> Res
     list(&["a", "b"])?;
     receiver.ends_with(r#"up{instance="c""#, STALE).await?;
 
-    // Neither a broken list nor a broken configuration ends anything.
+    // Neither an invalid target list nor an invalid configuration marks any series stale.
     std::fs::write(&file, "[{")?;
     agent.configure(json!({"nonsense": 1}))?;
     agent.process()?.signal(Signal::Hangup)?;

@@ -1,4 +1,5 @@
-//! The API for rules and the Alertmanager configuration answers as recorded from Cortex, whose clients use it.
+//! Compares the ruler and Alertmanager configuration API with responses recorded from Cortex, whose clients
+//! use this API.
 
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use serde_json::Value;
 
 use super::set_rules;
 
-/// What Saturn does otherwise: it refuses unknown keys, and has no limit for the rules of a group.
+/// Cases in which Saturn differs: it rejects unknown keys, and does not limit the number of rules in a group.
 const DIFFERENT: [&str; 2] = ["unknown key", "limit of 3 rules"];
 
-/// The path at which Saturn serves what Cortex has at `path`: Prometheus's API has the same names.
+/// Maps a Cortex path to Saturn's. Some differ, because Prometheus's API uses the same paths.
 fn ours(path: &str) -> String {
     match path {
         "/api/v1/rules" => "/rules".to_owned(),
@@ -22,7 +23,7 @@ fn ours(path: &str) -> String {
     }
 }
 
-/// A YAML text as a value in which the order of groups does not count.
+/// Parses YAML into a value that does not depend on the order of groups.
 fn comparable(text: &str) -> Result<Value> {
     let mut value: Value = serde_saphyr::from_str(text).context("no YAML")?;
     for groups in value.as_object_mut().into_iter().flat_map(|namespaces| namespaces.values_mut()) {
@@ -56,7 +57,7 @@ async fn conformance_rules_and_configurations_are_managed_as_in_cortex() -> Resu
             "application/yaml" => {
                 ensure!(comparable(&reply.text)? == comparable(text("response"))?, "{shown}")
             }
-            // What is wrong with a request is said in other words, and always.
+            // Error messages are worded differently, but there must always be one.
             _ if status == 400 => ensure!(reply.text.trim().len() > 10, "{shown}"),
             "application/json" if path.contains("rules?") || path.contains("alerts") => {
                 ensure!(reply.text.starts_with(r#"{"status":"success","data":{"#), "{shown}");
@@ -74,8 +75,8 @@ async fn conformance_rules_and_configurations_are_managed_as_in_cortex() -> Resu
 async fn alerts_of_a_prometheus_go_on() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "team-a");
-    // A Prometheus has seen the alert for 35 minutes, until 15 minutes ago. A sample of up to 10 minutes ago would count as late,
-    // and the tenant's rules would wait half a minute for more of its kind.
+    // A Prometheus saw the alert for 35 minutes, until 15 minutes ago. A sample from the last 10 minutes
+    // would count as late, and the tenant's rules would wait half a minute for more late samples.
     let (now, minute) = (now_ms(), 60_000);
     let began = (now - 50 * minute) / 1000;
     let labels = [("__name__", "ALERTS_FOR_STATE"), ("alertname", "Old"), ("severity", "page")];

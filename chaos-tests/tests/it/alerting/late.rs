@@ -1,4 +1,5 @@
-//! Outages and samples that come late: rules miss no slot, and say what they could not see.
+//! Tests rules under outages and late samples: no evaluation is skipped, and incomplete evaluations are
+//! reported.
 
 use std::time::Duration;
 
@@ -15,12 +16,12 @@ const OUTAGE: Duration = Duration::from_secs(20);
 async fn missed_slots_are_caught_up_with() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "team");
-    // There are samples for the time of the outage, too.
+    // The samples also cover the time of the outage.
     let start = now_ms() / 1000 * 1000;
     let samples: Vec<(i64, f64)> = (0..180).map(|n| (start + n * 1000, n as f64)).collect();
     let written = endpoint.write(&[Series::new(&[("__name__", "x")], &samples)]).await?;
     ensure!(written.status == 204, "{written:?}");
-    // The second rule reads what the first one writes.
+    // The second rule reads the output of the first.
     let rules = "{record: x:double, expr: x * 2}, {record: x:more, expr: 'x:double + 1'}";
     let group =
         format!("{{name: g, interval: 1s, align_evaluation_time_on_interval: true, rules: [{rules}]}}");
@@ -45,7 +46,7 @@ async fn missed_slots_are_caught_up_with() -> Result<()> {
         let values =
             answer.series().first().and_then(|series| series["values"].as_array()).context("none yet")?;
         let right = values.iter().filter(|pair| pair[1] == "1").count();
-        // A value that is missing shows the one before, and is wrong.
+        // If an evaluation is missing, the query returns the previous value, which fails this check.
         let all = usize::try_from((back - died) / 1000)? + 1;
         ensure!(right == all, "{right} of {all}");
         Ok(Some(()))

@@ -1,4 +1,4 @@
-//! How long it takes from an acknowledged write that breaks a threshold until somebody hears of it.
+//! Measures the latency from an acknowledged write that crosses a threshold to the notification.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::{Inbox, configure, set_rules, signal};
 
 const TENANT: &str = "team";
 const ALERTS: usize = 200;
-/// The promise, for 99 of 100 alerts.
+/// Latency target for 99% of the alerts.
 const PROMISED_MS: i64 = 30_000;
 
 mod timing {
@@ -26,12 +26,13 @@ mod timing {
         })
         .await?;
         cluster.tolerate(Tolerance::Warnings);
-        // The node that notifies dies, while rules of a third of the alerts are evaluated there, too.
+        // Kill the node that sends notifications. It also evaluates the rules of a third of the alerts.
         let leaders = shard_leaders(&cluster, 0).await?;
         let desk = Fingerprint::of(&TenantId::new(TENANT)?, "").shard(u16::try_from(leaders.len())?);
         let doomed = leaders[usize::from(desk.0)];
         let (endpoint, inbox) = (cluster.endpoint((doomed + 1) % 3, TENANT), Inbox::open().await?);
-        // The defaults of Saturn: groups by name, 5 seconds of waiting for others; rules every 15 seconds.
+        // Saturn's defaults: group by alert name, a group wait of 5 seconds, and an evaluation interval of 15
+        // seconds.
         let config = format!(
             "{{route: {{receiver: hook, group_by: [alertname], group_wait: 5s}}, \
          receivers: [{{name: hook, webhook_configs: [{{url: '{}'}}]}}]}}",

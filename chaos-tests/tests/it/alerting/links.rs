@@ -1,4 +1,4 @@
-//! Messages hold a link with which somebody takes care of the alerts.
+//! Tests the acknowledgement links in notifications.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn a_link_acknowledges_once_somebody_says_so() -> Result<()> {
 
     let link = inbox.told()[0].acknowledge_url.clone();
     let path = link.strip_prefix(endpoint.url()).unwrap_or(&link);
-    // Whoever has the link needs no other credential, and names no tenant.
+    // The link needs no other credential and no tenant header.
     let anybody = Endpoint::plain(endpoint.url());
     let page = anybody.get(path, &[]).await?;
     ensure!(page.status == 200 && page.text.contains("id=7"), "{link}: {page:?}");
@@ -48,7 +48,7 @@ async fn a_link_acknowledges_once_somebody_says_so() -> Result<()> {
     ensure!(taken.status == 200 && taken.text.contains("Thank you, Ann"), "{taken:?}");
     let history = endpoint.data("/api/v1/alerts/history", &[]).await?.to_string();
     ensure!(history.contains("Ann (by a link)") && history.contains("a new disk"), "{history}");
-    // What was under way when the link was used may still come.
+    // A notification that was in flight when the link was used may still arrive.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let told = inbox.told().len();
     tokio::time::sleep(Duration::from_secs(6)).await;

@@ -1,5 +1,6 @@
-//! Owners of rules and of notifications die at every named step: no transition is lost, and what is said twice has the same
-//! key. Without a majority nobody is notified.
+//! Kills the shard leaders that evaluate rules and send notifications at every failpoint. No alert transition
+//! may be lost, and a repeated notification must have the same idempotency key. Without a quorum, no
+//! notification is sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use super::{Inbox, configure, set_rules, signal};
 
 const TENANT: &str = "team";
 const SHARDS: u16 = 4;
-/// Two cores evaluate so many rules a second on three nodes, and have time for the rest.
+/// Two cores can evaluate this many rules per second on three nodes, with time to spare for other work.
 const GROUPS: usize = 50;
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -26,7 +27,7 @@ struct Trial {
     inbox: Inbox,
     shards: u16,
     groups: usize,
-    /// How often each alert has changed.
+    /// Number of state changes of each alert so far.
     changes: usize,
 }
 
@@ -53,7 +54,7 @@ impl Trial {
         Ok(Self { cluster, inbox, shards, groups, changes: 0 })
     }
 
-    /// Starts the node anew that notifies, so that it dies at a step.
+    /// Restarts the node that sends notifications, so that it dies at a failpoint.
     async fn doom(&mut self, step: &str) -> Result<usize> {
         let desk = Fingerprint::of(&TenantId::new(TENANT)?, "").shard(self.shards).0;
         let deadline = Instant::now() + LIMIT;
@@ -68,7 +69,7 @@ impl Trial {
             let leader = leaders(0).await?[usize::from(desk)];
             self.cluster.kill9(leader)?;
             self.cluster.start_to_die(leader, step).await?;
-            // One that comes back before it is missed leads again.
+            // A leader that restarts before its failure is detected becomes leader again.
             let others = (leader + 1) % self.cluster.size();
             let leaders = eventually("all groups have leaders", LIMIT, async || {
                 let leaders = shard_leaders(&self.cluster, others).await?;
@@ -83,7 +84,7 @@ impl Trial {
         bail!("no node leads that led before it was started anew")
     }
 
-    /// Lets all alerts fire, or ends all, and writes through a node that lives.
+    /// Makes all alerts fire or resolves them all, by writing through the live node `through`.
     async fn change(&mut self, through: usize) -> Result<()> {
         let value = if self.changes.is_multiple_of(2) { 1.0 } else { 0.0 };
         self.changes += 1;
@@ -94,7 +95,7 @@ impl Trial {
         .await
     }
 
-    /// What the inbox was told of each alert, without what has the same key.
+    /// Returns the states that the webhook received for each alert, deduplicated by idempotency key.
     fn transitions(&self) -> BTreeMap<String, Vec<bool>> {
         let (mut seen, mut transitions) = (BTreeSet::new(), BTreeMap::<String, Vec<bool>>::new());
         for told in self.inbox.told() {
@@ -106,7 +107,7 @@ impl Trial {
         transitions
     }
 
-    /// Waits until all alerts were reported as often as they have changed, in turn.
+    /// Waits until every state change of every alert has been notified, in order.
     async fn all_told(&self) -> Result<()> {
         let wanted: Vec<bool> = (0..self.changes).map(|change| change.is_multiple_of(2)).collect();
         eventually("every transition is reported", LIMIT, async || {
@@ -141,7 +142,8 @@ async fn no_transition_is_lost_when_owners_die() -> Result<()> {
     trial.cluster.finish().await
 }
 
-/// A group that is evaluated every half a minute: the next owner does not wait for that to tell what the last one stored.
+/// The group has an interval of 30 s. The new leader must send the alerts that the old leader stored without
+/// waiting for the next evaluation.
 #[tokio::test]
 async fn the_next_owner_tells_at_once_what_is_stored() -> Result<()> {
     let step = "rules: committed";
@@ -193,7 +195,7 @@ async fn a_minority_notifies_nobody() -> Result<()> {
         Ok(alerts.to_string().contains("pending").then_some(()))
     })
     .await?;
-    // The leader stays: it has the pending alert, and must not send it alone.
+    // The leader stays up. It has the pending alert, but must not send it without a quorum.
     let leader = *shard_leaders(&trial.cluster, 0).await?.first().context("the shard has no leader")?;
     for follower in (0..3).filter(|node| *node != leader) {
         trial.cluster.kill9(follower)?;
@@ -211,7 +213,7 @@ async fn a_minority_notifies_nobody() -> Result<()> {
 mod timing {
     use super::*;
 
-    /// A node that was started anew leads nothing. It takes over rules if the others have too many.
+    /// A restarted node leads no shards. It takes over rules if the other nodes are overloaded.
     #[tokio::test]
     async fn busy_nodes_pass_rules_on() -> Result<()> {
         let extra_args = [format!("--cluster.shards={}", 4 * SHARDS), "--alerting.evaluations=1".to_owned()];
@@ -224,7 +226,8 @@ mod timing {
         };
         let mut cluster = Cluster::start_with(options).await?;
         cluster.tolerate(Tolerance::Warnings);
-        // How many shards the node leads that will be started anew; unknown while some shard has no leader.
+        // Number of shards led by the node that will be restarted. It is unknown while any shard has no
+        // leader.
         let led = async |cluster: &Cluster| {
             let leaders = shard_leaders(cluster, 0).await?;
             let are_all_known = leaders.len() == usize::from(4 * SHARDS);
@@ -240,7 +243,7 @@ mod timing {
         .await?;
         cluster.restart(1).await?;
         let endpoint = cluster.endpoint(0, TENANT);
-        // Twice as much work as two nodes have time for, however fast the machine is.
+        // Create twice as much work as two nodes can do, whatever the speed of the machine.
         let query = "count_over_time(vector(1)[1h:10ms])";
         let began = Instant::now();
         for _ in 0..10 {

@@ -1,4 +1,5 @@
-//! A real Prometheus sends its alerts, amtool silences them, and a mail server and a webhook get the notifications.
+//! Tests the Alertmanager with real tools: Prometheus sends alerts, amtool silences them, and a mail server
+//! and a webhook receive the notifications.
 
 use std::process::Command;
 use std::time::Duration;
@@ -50,7 +51,7 @@ receivers:
         rules.display(),
         cluster.http_address(0)
     );
-    // It drops what it has to say before it has found its Alertmanagers.
+    // Prometheus drops the alerts that fire before it has discovered its Alertmanagers.
     let extra_args = vec!["--rules.alert.resend-delay=2s".to_owned()];
     let options = PrometheusOptions { further, extra_args, ..PrometheusOptions::default() };
     let prometheus = Prometheus::start(cluster.folder(), &options).await?;
@@ -75,7 +76,7 @@ receivers:
     let shown = amtool(&["config", "show"])?;
     ensure!(shown.contains("group_wait: 1s"), "{shown}");
 
-    // What an operator does, with Saturn's own tool.
+    // The same operator tasks with `saturnctl`.
     let rules = cluster.saturnctl(0, &["rules", "ls"])?;
     ensure!(rules.contains("FromSaturn") && rules.contains("firing"), "{rules}");
     cluster.saturnctl(0, &["alerts", "ack", "{alertname=\"FromSaturn\"}", "--comment", "on it"])?;

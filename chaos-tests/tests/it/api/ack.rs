@@ -1,4 +1,4 @@
-//! Acked means durable: whatever happens to all nodes at once, an acked sample is there afterwards.
+//! Tests that acknowledged samples are durable, even if all nodes fail at once.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use saturn_chaos_tests::{
 
 const TENANT: &str = "ack";
 
-/// Writers at the same time, so that one fsync covers several requests.
+/// Number of concurrent writers, so that one fsync covers several requests.
 const WRITERS: u32 = 4;
 
-/// Samples that each writer has acked when the fault comes.
+/// Number of acknowledged samples per writer before the fault is injected.
 const ACKED_BEFORE: usize = 500;
 
 const ACK_LIMIT: Duration = Duration::from_secs(30);
@@ -48,7 +48,7 @@ async fn stop(writers: Vec<Writer>) -> Result<Vec<History>> {
     Ok(histories)
 }
 
-/// Every node, as the one that is asked, has every acked sample and none that was not sent.
+/// Checks that a query through each node returns every acknowledged sample, and no sample that was not sent.
 async fn check_through_all_nodes(cluster: &Cluster, histories: &[History]) -> Result<()> {
     for index in 0..cluster.size() {
         for history in histories {
@@ -58,7 +58,7 @@ async fn check_through_all_nodes(cluster: &Cluster, histories: &[History]) -> Re
     Ok(())
 }
 
-/// After the fault: what was acked before is there, and writing works.
+/// Checks that the samples acknowledged before the fault are present, and that writes work again.
 async fn check_recovered(cluster: &Cluster, histories: &[History]) -> Result<()> {
     for history in histories {
         ensure!(history.count(Outcome::Acked) >= ACKED_BEFORE, "the fault came too early");

@@ -1,5 +1,5 @@
-//! Aggregations at the data: a node that has every shard computes them while it reads its samples, and answers what it answers from
-//! columns, whatever other replicas have.
+//! Tests aggregation pushdown. A node that has every shard aggregates while it reads its samples. The result
+//! must equal that of an evaluation on raw samples, whatever the other replicas hold.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, Order, compare, now_
 
 const STALE: u64 = 0x7ff0_0000_0000_0002;
 
-/// What can be aggregated at the data: the aggregation and what it is of.
+/// Queries that can be pushed down, each as an aggregation and its argument.
 const QUERIES: &[(&str, &str)] = &[
     ("sum", "q_total"),
     ("avg by (host)", "q_total"),
@@ -26,7 +26,8 @@ const QUERIES: &[(&str, &str)] = &[
     ("sum", "rate(gauge[2m])"),
 ];
 
-/// Sixty series of two metrics over ten minutes: resets, gaps, stale markers and values that are no numbers.
+/// Returns sixty series of two metrics over ten minutes, with counter resets, gaps, stale markers and NaN
+/// values.
 fn series(end_ms: i64) -> Vec<Series> {
     let one = |metric: &str, i: u32| {
         let samples: Vec<(i64, f64)> = (0..60_u32)
@@ -49,7 +50,8 @@ fn series(end_ms: i64) -> Vec<Series> {
     (0..30).flat_map(|i| [one("q_total", i), one("gauge", i)]).collect()
 }
 
-/// Selectors that were aggregated at the data so far. Another node may answer a range query.
+/// Returns the number of selectors pushed down so far on all nodes, since a range query may be routed to
+/// another node.
 async fn aggregated(cluster: &Cluster) -> Result<u64> {
     let mut sum = 0;
     for index in 0..cluster.size() {
@@ -63,7 +65,8 @@ async fn aggregated(cluster: &Cluster) -> Result<u64> {
     Ok(sum)
 }
 
-/// Asks each query, and the same in a form that must be read as columns. Returns how many were aggregated at the data.
+/// Runs each query, and compares it with an equivalent form that cannot be pushed down. Returns the number of
+/// pushdowns.
 async fn ask_all(cluster: &Cluster, end_ms: i64) -> Result<u64> {
     let endpoint = cluster.endpoint(0, "demo");
     let before = aggregated(cluster).await?;
@@ -91,11 +94,11 @@ async fn nodes_aggregate_at_their_data() -> Result<()> {
     ensure!(reply.status == 204, "{reply:?}");
     let all = 2 * QUERIES.len() as u64;
     ensure!(ask_all(&lone, end_ms).await? == all, "every query was aggregated at the data");
-    // Again with what the log brings back.
+    // Repeat with the samples replayed from the WAL.
     lone.kill9(0)?;
     lone.restart(0).await?;
     ensure!(ask_all(&lone, end_ms).await? == all, "every query was aggregated at the data");
-    // One selector that is used twice is read once.
+    // A selector that occurs twice is read once.
     let before = aggregated(&lone).await?;
     let ratio = lone.endpoint(0, "demo").query("sum(q_total) / count(q_total)", end_ms).await?.complete()?;
     ensure!(ratio.series().len() == 1 && aggregated(&lone).await? == before, "{ratio:?}");
@@ -123,7 +126,7 @@ async fn nodes_aggregate_what_others_ask_for() -> Result<()> {
     let (cluster, end_ms) = (Cluster::start(5).await?, now_ms() - 1000);
     let reply = cluster.endpoint(0, "demo").write(&series(end_ms)).await?;
     ensure!(reply.status == 204, "{reply:?}");
-    // The third copies come a little later.
+    // The third replica receives each write slightly later.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (all, aggregated) = (2 * QUERIES.len() as u64, ask_all(&cluster, end_ms).await?);
     ensure!(aggregated == all, "{aggregated} of {all} queries were aggregated at the data");
@@ -143,7 +146,8 @@ async fn a_series_counts_once_after_its_tenant_changes_shards() -> Result<()> {
         Ok(())
     };
     let check = async |time_ms| {
-        // One series at a time: among many, some node finds one in two of its own shards and gives up.
+        // Query one series at a time. With many series, some node finds a series in two of its own shards and
+        // abandons the pushdown.
         for n in 0..SERIES {
             let query = format!("sum(orders{{n=\"{n}\"}})");
             let answer = cluster.endpoint(n % 6, "demo").query(&query, time_ms).await?.complete()?;
@@ -169,7 +173,7 @@ async fn a_series_counts_once_after_its_tenant_changes_shards() -> Result<()> {
     cluster.finish().await
 }
 
-/// While samples arrive, replicas never have the same.
+/// Replicas always differ while samples are being written.
 #[tokio::test]
 async fn series_that_are_written_to_count_once() -> Result<()> {
     const SERIES: usize = 5000;

@@ -1,5 +1,5 @@
-//! Steps that come from an earlier answer are those that would be computed now, to the bit: while samples arrive late, series are
-//! deleted, and nodes die.
+//! Tests with random queries that cached results are bitwise equal to freshly computed ones, while samples
+//! arrive late, series are deleted and nodes die.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -12,21 +12,21 @@ use tokio::task::JoinSet;
 
 use crate::faults::crash::Random;
 
-/// How many queries are compared; `SATURN_TEST_QUERIES` sets another number.
+/// Number of queries to compare. `SATURN_TEST_QUERIES` overrides it.
 const QUERIES: u32 = 1000;
-/// The samples may change after so many.
+/// Number of queries between changes to the samples.
 const QUERIES_PER_CHANGE: u32 = 12;
-/// So many different ones are asked; one of them is replaced after some time.
+/// Number of distinct queries in use. One of them is replaced periodically.
 const DASHBOARD: u32 = 12;
 const QUERIES_PER_TEXT: u32 = 50;
 const HOSTS: u32 = 12;
 const STEP_MS: i64 = 15_000;
-/// Earlier answers are not used.
+/// Parameters that bypass the results cache.
 const ANEW: &[(&str, &str)] = &[("nocache", "1")];
-/// Samples go back so far.
+/// Age of the oldest samples.
 const HISTORY_MS: i64 = 1_800_000;
 
-/// What looks random, and is the same in each run.
+/// Random number generator with a fixed seed.
 struct Dice(Random);
 
 impl Dice {
@@ -43,7 +43,8 @@ impl Dice {
     }
 }
 
-/// A query of a dashboard. What is aggregated is in `«»`, see [`Texts`].
+/// Generates a typical dashboard query. The argument of an aggregation is enclosed in `«»`; see
+/// [`QueryVariants`].
 fn query(dice: &mut Dice) -> String {
     let selector = |dice: &mut Dice, metric: &str| {
         let matchers = dice.choose(&["", "{zone=\"a\"}", "{host=~\"host-[1-4]\"}", "{host!=\"host-0\"}"]);
@@ -79,11 +80,11 @@ fn query(dice: &mut Dice) -> String {
     }
 }
 
-/// The same question in two ways.
+/// Two equivalent forms of a query.
 struct Texts {
-    /// Nodes may aggregate where the samples are.
+    /// The form that allows aggregation pushdown.
     simple: String,
-    /// The evaluator gets all samples and aggregates them.
+    /// The form that makes the evaluator aggregate raw samples.
     from_samples: String,
 }
 
@@ -94,7 +95,7 @@ impl Texts {
     }
 }
 
-/// Samples of a host between two times.
+/// Generates the samples of a host in a time range.
 fn samples(host: u32, (from_ms, until_ms): (i64, i64), dice: &mut Dice) -> Vec<Series> {
     let (name, zone) = (format!("host-{host}"), ["a", "b", "c"][host as usize % 3]);
     let times: Vec<i64> =
@@ -114,7 +115,7 @@ async fn write(endpoint: &Endpoint, series: &[Series]) -> Result<()> {
     Ok(())
 }
 
-/// Writes the newest samples of all hosts; says until when.
+/// Writes the newest samples of all hosts, and returns the end of the written time range.
 async fn scrape(endpoint: &Endpoint, written_ms: i64, dice: &mut Dice) -> Result<i64> {
     let now = now_ms();
     for host in 0..HOSTS {
@@ -123,7 +124,7 @@ async fn scrape(endpoint: &Endpoint, written_ms: i64, dice: &mut Dice) -> Result
     Ok(now)
 }
 
-/// Asks a node, twice: the second time everything is computed anew.
+/// Runs a range query twice, the second time without the results cache.
 async fn ask(endpoint: &Endpoint, text: &str, times: (i64, i64)) -> Result<(Reply, Reply)> {
     Ok((ask_for(endpoint, text, times, &[]).await?, ask_for(endpoint, text, times, ANEW).await?))
 }
@@ -140,7 +141,7 @@ async fn ask_for(
     endpoint.get("/api/v1/query_range", &[&parameters, more].concat()).await
 }
 
-/// A counter of all nodes together, since they started.
+/// Returns the sum of a counter over all nodes.
 pub(crate) async fn count(cluster: &Cluster, name: &str) -> Result<f64> {
     count_of(cluster, 0..cluster.size(), name).await
 }
@@ -155,7 +156,7 @@ async fn count_of(cluster: &Cluster, nodes: Range<usize>, name: &str) -> Result<
     Ok(sum)
 }
 
-/// Steps that nodes took from earlier answers, and all.
+/// Returns the number of steps served from the results cache, and the total number of steps.
 async fn steps(cluster: &Cluster, nodes: Range<usize>) -> Result<(f64, f64)> {
     let known = count_of(cluster, nodes.clone(), "saturn_query_frontend_known_steps_total").await?;
     Ok((known, count_of(cluster, nodes, "saturn_query_frontend_steps_total").await?))
@@ -205,7 +206,8 @@ async fn compare(nodes: usize) -> Result<()> {
                     let late = samples(dice.roll(HOSTS), (from_ms, from_ms + 30_000), &mut dice);
                     write(&endpoint, &late).await?;
                 }
-                // A node that has read its windows need not read them again to confirm another one's.
+                // A node that has computed the digests of its windows can confirm another node's samples
+                // without reading them again.
                 3..=6 => {
                     drop(cluster.saturnctl(dice.roll(nodes as u32) as usize, &["shard", "ls", "--digest"])?)
                 }
@@ -216,7 +218,7 @@ async fn compare(nodes: usize) -> Result<()> {
         let Texts { simple: text, from_samples } = Texts::of(&texts[dice.roll(DASHBOARD) as usize]);
         let end_ms = now_ms() / STEP_MS * STEP_MS;
         let start_ms = end_ms - if dice.is_one_in(4) { 900_000 } else { 1_200_000 };
-        // A node that has just come back may not answer for a moment.
+        // A node that has just restarted may not respond for a moment.
         let compared = eventually("both are answered", Duration::from_secs(30), async || {
             let (remembered, computed) = ask(&endpoint, &text, (start_ms, end_ms)).await?;
             let whole = ask_for(&endpoint, &from_samples, (start_ms, end_ms), ANEW).await?;
@@ -238,7 +240,7 @@ async fn compare(nodes: usize) -> Result<()> {
     cluster.finish().await
 }
 
-/// A cluster of three that has some samples, and the first and last time of a query about them.
+/// Starts three nodes with some samples. Returns the cluster and a query time range that covers the samples.
 async fn three_nodes() -> Result<(Cluster, (i64, i64))> {
     let cluster = Cluster::start(3).await?;
     let (mut dice, until_ms) = (Dice(Random(1)), now_ms() / STEP_MS * STEP_MS);
@@ -246,7 +248,7 @@ async fn three_nodes() -> Result<(Cluster, (i64, i64))> {
         let series = samples(host, (until_ms - HISTORY_MS, until_ms), &mut dice);
         write(&cluster.endpoint(0, "demo"), &series).await?;
     }
-    // The third copies come a little later.
+    // The third replica receives each write slightly later.
     tokio::time::sleep(Duration::from_secs(1)).await;
     Ok((cluster, (until_ms - HISTORY_MS, until_ms)))
 }
@@ -292,7 +294,7 @@ async fn samples_that_replicas_know_to_be_the_same_are_read_once() -> Result<()>
         sum(&cluster).await? == before && unread(&cluster).await? > 0.0,
         "another node has read the samples again"
     );
-    // It is known to all only once the third copy is there, but any two nodes have it.
+    // A late sample may not have reached the third replica yet, but any quorum of two nodes has it.
     let late = [("__name__", "level"), ("host", "late")];
     write(&cluster.endpoint(1, "demo"), &[Series::new(&late, &[(times.0 + 1, 1.0)])]).await?;
     let known = unread(&cluster).await?;
@@ -329,7 +331,7 @@ async fn a_node_that_hangs_holds_up_no_query_for_long() -> Result<()> {
     let (mut cluster, times) = three_nodes().await?;
     cluster.tolerate(Tolerance::Warnings);
     cluster.process(2)?.signal(Signal::Stop)?;
-    // Some of these belong to the node that hangs.
+    // Some of these queries are routed to the node that hangs.
     let mut asked = JoinSet::new();
     for number in 0..12 {
         let endpoint = cluster.endpoint(number % 2, "demo");

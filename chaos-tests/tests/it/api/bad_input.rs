@@ -1,14 +1,14 @@
-//! What senders and clients get wrong is refused with the reason, the valid rest is stored, and no tenant
-//! sees another's data.
+//! Tests that invalid writes and queries are rejected with a reason, that the valid part of a write is
+//! stored, and that tenants are isolated.
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::{Series, compress, encode, snappy_claiming};
 use saturn_chaos_tests::{Cluster, Endpoint, Reply, now_ms, resident_bytes};
 
-/// How much a node's memory may grow by refusing bodies that claim to be huge.
+/// Maximum growth of a node's memory while it rejects bodies that declare a huge size.
 const REFUSAL_GROWTH_BYTES_MAX: u64 = 64 << 20;
 
-/// A claim that is far above every limit.
+/// A declared size far above every limit.
 const CLAIMED_BYTES: u64 = u32::MAX as u64;
 
 fn expect_status(what: &str, reply: &Reply, status: u16) -> Result<()> {
@@ -16,7 +16,7 @@ fn expect_status(what: &str, reply: &Reply, status: u16) -> Result<()> {
     Ok(())
 }
 
-/// A request of one valid series with one content header replaced.
+/// Writes one valid series with one content header replaced.
 async fn write_with_header(endpoint: &Endpoint, name: &str, value: &str) -> Result<Reply> {
     let mut headers = vec![("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy")];
     headers.iter_mut().filter(|header| header.0 == name).for_each(|header| header.1 = value);
@@ -72,7 +72,7 @@ async fn a_body_that_claims_gigabytes_costs_nothing() -> Result<()> {
     cluster.finish().await
 }
 
-/// Series that must be refused, each with a word that the answer must hold to name it.
+/// Returns invalid series, each with a word that the error response must contain.
 fn invalid_series(now: i64) -> Vec<(&'static str, Series)> {
     let day_ms = 24 * 3600 * 1000;
     vec![
@@ -114,7 +114,7 @@ async fn invalid_series_are_named_and_the_rest_is_stored() -> Result<()> {
     let nameless = endpoint.query(r#"{bad_nameless="1"}"#, now + 500).await?;
     ensure!(nameless.is_empty(), "stored: {}", nameless.result);
 
-    // One sample out of range does not take its series' others with it.
+    // One out-of-range sample does not cause the other samples of its series to be rejected.
     let mixed = Series::new(&[("__name__", "mixed")], &[(now - 1000, 5.0), (i64::MAX, 6.0)]);
     let reply = endpoint.write(&[mixed]).await?;
     expect_status("mixed", &reply, 400)?;
@@ -189,7 +189,7 @@ async fn query_errors_say_where() -> Result<()> {
     cluster.finish().await
 }
 
-/// Whether a text holds `line:column`.
+/// Whether a string contains `line:column`.
 fn has_position(text: &str) -> bool {
     let bytes = text.as_bytes();
     bytes.windows(3).any(|three| three[0].is_ascii_digit() && three[1] == b':' && three[2].is_ascii_digit())
@@ -250,7 +250,7 @@ async fn a_tenant_is_named_in_four_ways() -> Result<()> {
         let stored = cluster.endpoint(0, tenant).query("whose", now).await?;
         ensure!(stored.single()? == value.to_string(), "{tenant}: {}", stored.result);
     }
-    // Who names a tenant twice must mean the same one: samples never go to one of two.
+    // If a request names the tenant twice, both names must agree. The node never picks one of them.
     let by_path = || plain.request("POST", "/t/by-path/api/v1/write");
     let agreeing = by_path()?.basic_auth("by-path", Some("")).header("X-Scope-OrgID", "by-path");
     expect_status("all agree", &plain.send(write(agreeing, 3.0)).await?, 204)?;

@@ -1,4 +1,4 @@
-//! What clients of Prometheus's API rely on: its description, and what Grafana asks for.
+//! Tests what Prometheus API clients rely on: the OpenAPI specification, and the requests that Grafana sends.
 
 use std::path::Path;
 use std::process::Command;
@@ -47,7 +47,7 @@ async fn conformance_each_answer_is_as_prometheus_describes_it() -> Result<()> {
     cluster.finish().await
 }
 
-/// The requests of Grafana's data sources, as their source code sends them.
+/// Sends the requests of Grafana's data sources, taken from their source code.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grafana_finds_what_it_asks_for() -> Result<()> {
     let cluster = Cluster::start(1).await?;
@@ -55,14 +55,14 @@ async fn grafana_finds_what_it_asks_for() -> Result<()> {
     with_samples(&endpoint).await?;
     let now_s = now_ms() / 1000;
 
-    // Its health check asks at a time when nobody had metrics.
+    // Grafana's health check queries a timestamp long before any samples exist.
     let health = [("query", "1+1".to_owned()), ("time", "4".to_owned())];
     let health = endpoint.post_form("/api/v1/query", &health).await?;
     ensure!(health.status == 200 && health.text.contains(r#""result":[4,"2"]"#), "{health:?}");
-    // Rules can be edited only with this.
+    // Grafana allows editing rules only if this is set.
     let build = endpoint.data("/api/v1/status/buildinfo", &[]).await?;
     ensure!(build["features"]["ruler_config_api"] == "true", "{build}");
-    // Whether there are exemplars: milliseconds, though seconds are expected.
+    // Grafana's probe for exemplar support sends milliseconds, although the API expects seconds.
     let times = [("start", (now_s * 1000 - 1000).to_string()), ("end", (now_s * 1000).to_string())];
     let probe = [&[("query", "test".to_owned())][..], &times].concat();
     let probe = endpoint.post_form("/api/v1/query_exemplars", &probe).await?;
@@ -80,7 +80,7 @@ async fn grafana_finds_what_it_asks_for() -> Result<()> {
         .await?;
     ensure!(labels.status == 200 && labels.text.contains("job"), "{labels:?}");
 
-    // The addresses of the files that operators copy.
+    // The URLs in the example files that operators copy.
     let sources = std::fs::read_to_string("../deploy/grafana/provisioning/datasources/saturn.yaml")?;
     let paths: Vec<&str> =
         sources.lines().filter_map(|line| line.trim().strip_prefix("url: ${SATURN_URL}")).collect();

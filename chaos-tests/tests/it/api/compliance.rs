@@ -1,6 +1,8 @@
-//! The public compliance queries: Saturn's answers equal those of a real Prometheus that fed it.
+//! Runs the public PromQL compliance queries, and compares Saturn's results with those of a real Prometheus
+//! that wrote the samples.
 //!
-//! Debian's Prometheus is 2.42. Where today's rules differ from its, the query is listed below with the rule.
+//! Debian's Prometheus is 2.42. Queries whose semantics have changed since then are listed below with the
+//! current rule.
 
 use std::process::Command;
 use std::time::Duration;
@@ -13,10 +15,10 @@ use serde_json::Value;
 use crate::api::queries::settled_time_ms;
 
 const TENANT: &str = "compliance";
-/// Scrapes before the comparison.
+/// Number of scrapes before the comparison.
 const SCRAPES: f64 = 40.0;
 
-/// Queries that 2.42 answers by an older rule, and what today's rule is.
+/// Queries that Prometheus 2.42 evaluates by an older rule, each with the current rule.
 const OLDER_RULES: [(&str, &str); 1] = [(
     r#"label_replace(demo_num_cpus, "~invalid", "", "src", "(.*)")"#,
     "any UTF-8 text is a label name since Prometheus 3.0: the call is valid and changes nothing",
@@ -44,7 +46,8 @@ async fn conformance_answers_equal_prometheus_on_the_compliance_queries() -> Res
     })
     .await?;
     let end_ms = settled_time_ms(&truth).await?;
-    // Queries that look ahead see the newest sample: nothing may move while two servers are asked in turn.
+    // Queries that look ahead see the newest sample, so no sample may arrive while the two servers are
+    // queried in turn.
     drop(exporters);
     let endpoint = cluster.endpoint(1, TENANT);
     eventually("the series have gone stale on both sides", Duration::from_secs(30), async || {

@@ -1,5 +1,5 @@
-//! Deleting series over HTTP: at once, everywhere, for one tenant only, for good; by a replica that was away as soon as it is
-//! back; and while shards move.
+//! Tests series deletion over HTTP. A deletion is immediate on all nodes, permanent and limited to one
+//! tenant. It also applies to a replica that was down, and while shards move.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn delete(endpoint: &Endpoint, form: &[(&str, &str)]) -> Result<Reply> {
 
 async fn write(endpoint: &Endpoint, name: &str, samples: &[(i64, f64)]) -> Result<()> {
     let series = |i: u32| {
-        // Each series has values of its own, or they would take the space of one.
+        // Each series has distinct values. Otherwise, all of them together would take only the space of one.
         let own: Vec<(i64, f64)> = samples.iter().map(|(t, v)| (*t, v * f64::from(i + 2).sqrt())).collect();
         Series::new(&[("__name__", name), ("i", &i.to_string())], &own)
     };
@@ -35,7 +35,7 @@ async fn write(endpoint: &Endpoint, name: &str, samples: &[(i64, f64)]) -> Resul
     Ok(())
 }
 
-/// How many samples a tenant has of a metric, as every node answers.
+/// Returns the number of samples of a tenant's metric, as reported by each node.
 async fn count(cluster: &Cluster, tenant: &str, name: &str, now: i64) -> Result<Vec<u64>> {
     let mut counts = Vec::new();
     for index in 0..cluster.size() {
@@ -50,7 +50,7 @@ async fn count(cluster: &Cluster, tenant: &str, name: &str, now: i64) -> Result<
 async fn a_deletion_is_seen_at_once_everywhere_and_survives_sigkill() -> Result<()> {
     let mut cluster = cluster(3).await?;
     let now = now_ms();
-    // Values without a pattern, so that they take space.
+    // Use irregular values, so that they take up space.
     let noise = |i: i64| {
         f64::from_bits(0x3ff0_0000_0000_0000 | (i.unsigned_abs().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 12))
     };
@@ -60,7 +60,8 @@ async fn a_deletion_is_seen_at_once_everywhere_and_survives_sigkill() -> Result<
             write(&cluster.endpoint(0, tenant), name, &samples).await?;
         }
     }
-    // Writes are answered at two of three replicas; the third must have them before anything is deleted there.
+    // Writes are acknowledged by two of three replicas. The third must have them before the deletion reaches
+    // it.
     eventually("all replicas have all samples", LIMIT, async || {
         for index in 0..3 {
             let text = Endpoint::plain(&cluster.url(index)).get("/metrics", &[]).await?.text;
@@ -88,7 +89,7 @@ async fn a_deletion_is_seen_at_once_everywhere_and_survives_sigkill() -> Result<
     })
     .await?;
 
-    // What comes after a deletion stays.
+    // Samples written after a deletion are kept.
     write(&cluster.endpoint(2, "one"), "gone", &[(now, 1.0)]).await?;
     ensure!(count(&cluster, "one", "gone", now).await? == [left[0] + 40; 3]);
 
@@ -103,7 +104,7 @@ async fn a_deletion_is_seen_at_once_everywhere_and_survives_sigkill() -> Result<
     cluster.finish().await
 }
 
-/// Has every node compare its shards with the others, and take what it lacks.
+/// Makes every node compare its shards with the other replicas and fetch the samples that it lacks.
 async fn repair(cluster: &Cluster) -> Result<()> {
     // A shard whose record changes meanwhile is not compared.
     eventually("all is compared", LIMIT, async || {
@@ -128,7 +129,7 @@ async fn a_replica_that_was_away_deletes_before_it_serves_again() -> Result<()> 
     cluster.kill9(2)?;
     let reply = delete(&cluster.endpoint(0, "one"), &[("match[]", "gone")]).await?;
     ensure!(reply.status == 204, "two of three are enough: {reply:?}");
-    // What comes after the deletion stays, though one replica has not heard of it.
+    // Samples written after the deletion are kept, although one replica has not seen the deletion yet.
     write(&cluster.endpoint(1, "one"), "gone", &[(now, 1.0)]).await?;
     cluster.restart(2).await?;
     eventually("all nodes answer the same", LIMIT, async || {
@@ -136,7 +137,7 @@ async fn a_replica_that_was_away_deletes_before_it_serves_again() -> Result<()> 
         Ok(Some(()))
     })
     .await?;
-    // The replica neither keeps what it missed to delete, nor hands it to the others.
+    // The replica neither keeps the samples whose deletion it missed, nor copies them to the other replicas.
     repair(&cluster).await?;
     ensure!(count(&cluster, "one", "gone", now).await? == [40; 3]);
     ensure!(count(&cluster, "one", "kept", now).await? == [400; 3]);
@@ -224,7 +225,8 @@ async fn deletions_and_moves_do_not_get_into_each_others_way() -> Result<()> {
 #[tokio::test]
 async fn wrong_requests_say_what_is_wrong_and_the_doors_are_shut_by_default() -> Result<()> {
     let open = cluster(1).await?;
-    // Short names and values, but many: each shard would keep them until all its nodes have deleted.
+    // Many short matchers are rejected too, because each shard would store them until all its replicas have
+    // applied the deletion.
     let many = format!("m{{{}}}", vec!["a!=\"b\""; 1000].join(","));
     let wrong: [(&[(&str, &str)], &str); 5] = [
         (&[("match[]", &many)], "the selectors take"),

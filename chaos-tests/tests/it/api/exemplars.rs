@@ -1,5 +1,5 @@
-//! Exemplars and metadata that a real Prometheus scrapes and writes on: Saturn answers for them as Prometheus does
-//! itself, on every node, with a node down, and after all nodes were killed.
+//! Tests exemplars and metadata that a real Prometheus scrapes and forwards. Saturn must return the same as
+//! Prometheus on every node, with a node down, and after all nodes were killed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,12 +11,13 @@ use saturn_chaos_tests::{
 use serde_json::Value;
 
 const TENANT: &str = "exemplars";
-/// How long anything may take that needs some scrapes.
+/// Timeout for conditions that need several scrapes.
 const SCRAPES_LIMIT: Duration = Duration::from_secs(60);
-/// Exemplars of each series that are compared, at least.
+/// Minimum number of exemplars to compare per series.
 const COMPARED_MIN: usize = 4;
 
-/// A counter, a histogram and a gauge. Only some exemplars have a time of their own.
+/// Returns an exposition with a counter, a histogram and a gauge. Only some exemplars have their own
+/// timestamp.
 fn exposition(scrape: u64) -> String {
     let seconds = now_ms() as f64 / 1000.0;
     let twice = 2 * scrape;
@@ -32,13 +33,13 @@ fn exposition(scrape: u64) -> String {
     )
 }
 
-/// The exemplars of a range, as an endpoint has them.
+/// Queries the exemplars in a time range.
 async fn exemplars(endpoint: &Endpoint, query: &str, (start, end): (i64, i64)) -> Result<Value> {
     let (start, end) = (format!("{}", start as f64 / 1000.0), format!("{}", end as f64 / 1000.0));
     endpoint.data("/api/v1/query_exemplars", &[("query", query), ("start", &start), ("end", &end)]).await
 }
 
-/// What is said of each metric, whatever the order.
+/// Returns the metadata of each metric, sorted.
 async fn metadata(endpoint: &Endpoint, parameters: &[(&str, &str)]) -> Result<BTreeMap<String, Vec<String>>> {
     let data = endpoint.data("/api/v1/metadata", parameters).await?;
     let sorted = |(metric, said): (String, Vec<Value>)| {
@@ -49,7 +50,7 @@ async fn metadata(endpoint: &Endpoint, parameters: &[(&str, &str)]) -> Result<BT
     Ok(serde_json::from_value::<BTreeMap<String, Vec<Value>>>(data)?.into_iter().map(sorted).collect())
 }
 
-/// Waits until the endpoint has these exemplars, and some of each series.
+/// Waits until the endpoint has the same exemplars as the reference, with some for each series.
 async fn wait_same(endpoint: &Endpoint, reference: &Endpoint, query: &str, range: (i64, i64)) -> Result<()> {
     eventually(&format!("the same exemplars for {query}"), SCRAPES_LIMIT, async || {
         let wanted = exemplars(reference, query, range).await?;
@@ -115,7 +116,7 @@ async fn exemplars_and_metadata_are_prometheus_own() -> Result<()> {
     cluster.finish().await
 }
 
-/// Times in both forms, forms posted, and what is no question for exemplars.
+/// Checks both timestamp formats, POST requests with forms, and invalid exemplar queries.
 async fn check_parameters(saturn: &Endpoint, reference: &Endpoint, (start, end): (i64, i64)) -> Result<()> {
     let rfc3339 = jiff::Timestamp::from_millisecond(start)?.to_string();
     let end = format!("{}.{:03}", end / 1000, end % 1000);
@@ -137,7 +138,7 @@ async fn check_parameters(saturn: &Endpoint, reference: &Endpoint, (start, end):
     ] {
         let path = "/api/v1/query_exemplars";
         let (own, wanted) = (saturn.get(path, parameters).await?, reference.get(path, parameters).await?);
-        // Parse errors are worded anew since 2.42.
+        // The wording of parse errors has changed since Prometheus 2.42.
         let reworded = parameters.contains(&("query", "foo{"));
         ensure!(
             if reworded { own.status == wanted.status } else { same_reply(&own, &wanted) },
@@ -147,7 +148,7 @@ async fn check_parameters(saturn: &Endpoint, reference: &Endpoint, (start, end):
     Ok(())
 }
 
-/// Prometheus's own metrics are among them.
+/// Compares the metadata, which includes that of Prometheus's own metrics.
 async fn check_metadata(saturn: &Endpoint, reference: &Endpoint) -> Result<()> {
     eventually("the same metadata", SCRAPES_LIMIT, async || {
         let wanted = metadata(reference, &[]).await?;
@@ -177,7 +178,7 @@ async fn check_metadata(saturn: &Endpoint, reference: &Endpoint) -> Result<()> {
     Ok(())
 }
 
-/// Whether both say the same, whatever the order of the keys.
+/// Whether two responses are equal, ignoring the order of JSON keys.
 fn same_reply(a: &Reply, b: &Reply) -> bool {
     let json = |reply: &Reply| serde_json::from_str::<Value>(&reply.text).ok();
     a.status == b.status && json(a) == json(b)

@@ -1,6 +1,9 @@
-//! Native histograms in by remote-write, and out by queries, on every node, after kills; federation leaves them
-//! out. (Prometheus 2.42 does not take them from remote-read, so that answers of that are for unit tests.) Where a Prometheus of Debian computes the same today, it is asked the same; what changed since (how
-//! quantiles are interpolated, custom buckets) is computed here.
+//! Tests native histograms: written by remote-write, queried on every node and after kills, and omitted from
+//! federation.
+//!
+//! Results are compared with Debian's Prometheus 2.42 where its semantics are still current. Expected values
+//! for later changes (quantile interpolation, custom buckets) are computed here. Prometheus 2.42 does not
+//! accept histograms from remote-read, so unit tests cover that.
 
 use std::time::Duration;
 
@@ -12,12 +15,12 @@ use saturn_chaos_tests::{
 use serde_json::{Value, json};
 
 const TENANT: &str = "histograms";
-/// Samples of each series.
+/// Samples per series.
 const SAMPLES: u32 = 40;
 const STEP_MS: i64 = 15_000;
 const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 
-/// Expressions of which Prometheus 2.42 and Saturn think alike.
+/// Expressions that Prometheus 2.42 and Saturn evaluate identically.
 const SAME: &[&str] = &[
     "latency",
     "latency_float",
@@ -50,7 +53,8 @@ fn whole(base_ms: i64, number: u32) -> NativeHistogram {
     }
 }
 
-/// Never empty: Prometheus 2.42 takes a float histogram without observations for one of whole numbers.
+/// Returns a float histogram. It is never empty, because Prometheus 2.42 treats an empty float histogram as
+/// an integer histogram.
 fn float(base_ms: i64, number: u32) -> NativeHistogram {
     let n = f64::from(number + 1);
     NativeHistogram {
@@ -77,7 +81,7 @@ fn custom(base_ms: i64, number: u32) -> NativeHistogram {
     }
 }
 
-/// What Prometheus 2.42 takes, too.
+/// Returns a write request with the histograms that Prometheus 2.42 also accepts.
 fn exponential(base_ms: i64) -> Vec<u8> {
     let mut request = Vec::new();
     let series = |of: fn(i64, u32) -> NativeHistogram| -> Vec<_> {
@@ -88,7 +92,8 @@ fn exponential(base_ms: i64) -> Vec<u8> {
     request
 }
 
-/// Custom buckets, a series that changes its kind, one that ends.
+/// Returns a write request with custom buckets, a series that changes its sample type, and a series that
+/// ends.
 fn others(base_ms: i64) -> Vec<u8> {
     let mut request = Vec::new();
     let all: Vec<_> = (0..SAMPLES).map(|number| custom(base_ms, number)).collect();
@@ -107,7 +112,7 @@ fn others(base_ms: i64) -> Vec<u8> {
     request
 }
 
-/// Away from samples, and from windows that begin or end at one.
+/// Returns a query time at which neither the query nor the edge of a window falls on a sample.
 fn query_time(base_ms: i64) -> i64 {
     time(base_ms, SAMPLES - 1) + 7000
 }
@@ -167,7 +172,7 @@ async fn check_others(saturn: &Endpoint, base_ms: i64) -> Result<()> {
     Ok(())
 }
 
-/// Bounds and counts; which ends are closed is not what this test is about.
+/// Returns the bounds and counts of the buckets, ignoring which bounds are inclusive.
 fn buckets_of(histogram: &Value) -> Vec<Vec<Value>> {
     let buckets = histogram["buckets"].as_array().cloned().unwrap_or_default();
     buckets.iter().map(|bucket| bucket.as_array().map_or(Vec::new(), |b| b[1..].to_vec())).collect()
@@ -186,7 +191,7 @@ async fn native_histograms_come_back_by_every_door() -> Result<()> {
     let saturn = cluster.endpoint(0, TENANT);
     write(&saturn, &exponential(base_ms), 204).await?;
     write(&saturn, &others(base_ms), 204).await?;
-    // Sent again, by another door: nothing changes.
+    // Resending the samples through another node changes nothing.
     write(&cluster.endpoint(1, TENANT), &exponential(base_ms), 204).await?;
 
     let features = "--enable-feature=native-histograms,remote-write-receiver".to_owned();
@@ -207,7 +212,7 @@ async fn native_histograms_come_back_by_every_door() -> Result<()> {
 
     cluster.kill9(1)?;
     cluster.restart(1).await?;
-    // A node that begins again answers once it has heard of the others.
+    // A restarted node serves queries once it has heard from the other nodes.
     eventually("answers of the node that was killed", RECOVERY_LIMIT, async || {
         check_others(&cluster.endpoint(1, TENANT), base_ms).await.map(Some)
     })

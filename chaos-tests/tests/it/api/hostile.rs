@@ -1,25 +1,25 @@
-//! Queries that are made to cost: each is refused in clear words or answered within its limit of memory, and the node
-//! lives.
+//! Tests deliberately expensive queries. Each is rejected with a clear error or evaluated within its memory
+//! limit, and the node survives.
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, Endpoint, now_ms, resident_bytes};
 use serde_json::Value;
 
-/// CPU seconds of the whole node that a refusal may take; what the node does besides is in it.
+/// Maximum CPU time of the whole node for one rejected query, including background work.
 const CPU_SECONDS_MAX: f64 = 1.0;
-/// Memory that all of it together may leave, or take while it runs as far as that is seen: far below one gigabyte,
-/// which is what the samples of one query may take.
+/// Maximum memory growth that may be observed during or after all queries. It is far below the gigabyte that
+/// the samples of one query may use.
 const GROWTH_BYTES_MAX: u64 = 512 << 20;
 
-/// The node's CPU seconds so far.
+/// Returns the CPU time that the node has used so far, in seconds.
 async fn cpu_seconds(endpoint: &Endpoint) -> Result<f64> {
     let metrics = endpoint.get("/metrics", &[]).await?.text;
     let line = metrics.lines().find_map(|line| line.strip_prefix("process_cpu_seconds_total "));
     Ok(line.context("no CPU seconds")?.parse()?)
 }
 
-/// Texts that are no valid query, or one beyond a limit.
+/// Returns queries that are invalid or exceed a limit.
 fn refused() -> Vec<(&'static str, String)> {
     let regex = |count: usize| (0..count).map(|i| format!("a{i}.*b")).collect::<Vec<_>>().join("|");
     vec![
@@ -69,7 +69,7 @@ async fn queries_that_are_made_to_cost_are_cheap() -> Result<()> {
         let spent = cpu_seconds(&endpoint).await? - spent;
         ensure!(spent < CPU_SECONDS_MAX, "{what}: {spent} s of CPU");
     }
-    // As in Prometheus, more than there are is all.
+    // As in Prometheus, asking for more series than exist returns all of them.
     let top = endpoint.query("topk(1e9, up)", now).await?;
     ensure!(top.single()? == "1", "{top:?}");
 

@@ -1,9 +1,8 @@
-//! The queries of the road test, and the moment to ask them at.
+//! The queries of the end-to-end test, and the choice of their evaluation time.
 //!
-//! Prometheus 2.42 includes a sample that sits exactly on the left edge of a range; Prometheus 3 and Saturn
-//! do not. The queries are therefore asked at times whose milliseconds keep away from those of all scrapes.
-//! Rates are taken of series that exist since before the window: for series that begin within it, the two
-//! versions extrapolate differently.
+//! Prometheus 2.42 includes a sample that lies exactly on the left edge of a range; Prometheus 3 and Saturn
+//! do not. The evaluation time therefore avoids the millisecond offsets of all scrapes. Rates use series that
+//! began before the window, because the two versions extrapolate differently for series that begin within it.
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{Answer, Endpoint, Order, compare};
@@ -11,17 +10,17 @@ use saturn_chaos_tests::{Answer, Endpoint, Order, compare};
 /// Steps of a range query, one second each.
 const RANGE_STEPS: i64 = 8;
 
-/// How far from any scrape the queries' times must be, in milliseconds.
+/// Minimum distance between the evaluation time and any scrape, in milliseconds.
 const EDGE_DISTANCE_MS: i64 = 5;
 
-/// A query at one time or over a range.
+/// Whether a query is an instant query or a range query.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Form {
     Instant,
     Range,
 }
 
-/// A query of the road test.
+/// A query of the end-to-end test.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Query {
     pub(crate) form: Form,
@@ -41,7 +40,7 @@ const fn range(text: &'static str) -> Query {
     Query { form: Form::Range, text, order: Order::Free }
 }
 
-/// Everything that is asked.
+/// All queries to compare.
 pub(crate) const QUERIES: &[Query] = &[
     instant("up"),
     instant("sum by (job) (up)"),
@@ -85,7 +84,7 @@ pub(crate) const QUERIES: &[Query] = &[
 ];
 
 impl Query {
-    /// Asks an endpoint at `time_ms`, or over the steps that end there.
+    /// Runs the query at `time_ms`, or over the steps that end at `time_ms`.
     pub(crate) async fn ask(&self, endpoint: &Endpoint, time_ms: i64) -> Result<Answer> {
         match self.form {
             Form::Instant => endpoint.query(self.text, time_ms).await,
@@ -94,7 +93,8 @@ impl Query {
     }
 }
 
-/// Asks everything of both, and fails with all differences. The answers must be complete and hold something.
+/// Runs all queries on both endpoints, and fails with a list of all differences. Results must be complete and
+/// non-empty.
 pub(crate) async fn compare_all(expected: &Endpoint, actual: &Endpoint, time_ms: i64) -> Result<()> {
     let mut differences = Vec::new();
     for query in QUERIES {
@@ -113,7 +113,8 @@ pub(crate) async fn compare_all(expected: &Endpoint, actual: &Endpoint, time_ms:
     Ok(())
 }
 
-/// A recent time to ask at: after all but the last second of scrapes, and away from the edges of windows.
+/// Returns a recent evaluation time that lies after all but the last second of scrapes, and keeps window
+/// edges away from samples.
 pub(crate) async fn settled_time_ms(prometheus: &Endpoint) -> Result<i64> {
     let answer = prometheus.query("up[20s]", saturn_chaos_tests::now_ms()).await?;
     let mut scrapes_ms = Vec::new();
@@ -136,7 +137,7 @@ pub(crate) async fn settled_time_ms(prometheus: &Endpoint) -> Result<i64> {
     Ok(time_ms)
 }
 
-/// Whether Prometheus 2.42 reads this fraction of a second back as what was written: it cuts a float.
+/// Whether Prometheus 2.42 parses this fraction of a second exactly. It truncates a float.
 fn survives_prometheus(fraction_ms: &i64) -> bool {
     let nanoseconds = *fraction_ms as f64 / 1000.0 * 1e9;
     nanoseconds as i64 / 1_000_000 == *fraction_ms

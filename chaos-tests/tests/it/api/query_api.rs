@@ -1,5 +1,5 @@
-//! The query API beside its results: statistics, pages about the server, limits, compression, and what Grafana
-//! sends.
+//! Tests the secondary features of the query API: statistics, status endpoints, limits, compression and
+//! Grafana's requests.
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 /// First bytes of a zstd frame.
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
-/// Counters of `count` pods with a sample every 15 s for 5 minutes up to `end`.
+/// Writes counters for `count` pods, with a sample every 15 s for the 5 minutes up to `end`.
 async fn write_counters(endpoint: &Endpoint, count: usize, end: i64) -> Result<()> {
     let series: Vec<Series> = (0..count)
         .map(|pod| {
@@ -41,14 +41,15 @@ async fn statistics_say_what_a_query_read() -> Result<()> {
     let with_stats = |stats| [parameters.as_slice(), &[("stats", stats)]].concat();
     let data = endpoint.data("/api/v1/query_range", &with_stats("all")).await?;
     let samples = &data["stats"]["samples"];
-    // Windows of a minute, open on the left, hold four samples of each of three series; each step adds one.
+    // A left-open window of one minute holds four samples of each of the three series. Each step adds one
+    // sample.
     let counts = |steps: &Value| -> Vec<Value> {
         steps.as_array().into_iter().flatten().map(|step| step[1].clone()).collect()
     };
     ensure!(counts(&samples["totalQueryableSamplesPerStep"]) == [12, 12, 12], "{samples}");
     ensure!(counts(&samples["samplesReadPerStep"]) == [12, 3, 3], "{samples}");
     ensure!(samples["totalQueryableSamples"] == 36 && samples["samplesRead"] == 18, "{samples}");
-    // Summed up at the data: no more than the sums were held.
+    // With aggregation pushdown, only the sums are held in memory.
     ensure!(samples["peakSamples"].as_u64().is_some_and(|peak| (3..18).contains(&peak)), "{samples}");
     let timings = &data["stats"]["timings"];
     for name in [
@@ -105,7 +106,7 @@ async fn the_server_describes_itself() -> Result<()> {
     cluster.finish().await
 }
 
-/// Grafana's health check, and the limit that it sends with every question for labels.
+/// Tests Grafana's health check, and the limit that it sends with every label request.
 #[tokio::test]
 async fn grafana_is_served() -> Result<()> {
     let cluster = Cluster::start(1).await?;
@@ -141,7 +142,7 @@ async fn grafana_is_served() -> Result<()> {
     cluster.finish().await
 }
 
-/// Names and values by a part of them, as editors complete them.
+/// Tests the search for label names and values by substring, which query editors use for completion.
 #[tokio::test]
 async fn names_are_found_by_a_part_of_them() -> Result<()> {
     let cluster = Cluster::start(3).await?;
@@ -158,7 +159,7 @@ async fn names_are_found_by_a_part_of_them() -> Result<()> {
     let all = json!({"status": "success", "has_more": false});
     let found = lines("metric_names", &[("search[]", "hits")]).await?;
     ensure!(found == [json!({"results": [{"name": "hits_total"}]}), all.clone()], "{found:?}");
-    // Letters in this order are enough.
+    // A subsequence of the letters also matches.
     let found = lines("metric_names", &[("search[]", "HTT"), ("case_sensitive", "false")]).await?;
     ensure!(found == [json!({"results": [{"name": "hits_total"}]}), all.clone()], "{found:?}");
     let found = lines("label_names", &[("match[]", "pod_up"), ("sort_dir", "dsc")]).await?;

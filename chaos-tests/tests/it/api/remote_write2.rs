@@ -1,4 +1,5 @@
-//! Remote-write 2.0: what is valid is stored and counted in the answer's headers, what is not is named.
+//! Tests remote-write 2.0: valid data is stored and counted in the response headers, and invalid data is
+//! named in the error.
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::{Series2, compress, encode, encode2};
@@ -8,7 +9,7 @@ use serde_json::json;
 const MESSAGE: &str = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
 const KINDS: [&str; 3] = ["Samples", "Histograms", "Exemplars"];
 
-/// Status, the counts of the headers, and the text.
+/// Sends a write request. Returns the status, the counts from the response headers, and the body.
 async fn write(
     endpoint: &Endpoint,
     content_type: &str,
@@ -38,7 +39,7 @@ async fn what_is_written_is_counted_and_what_is_not_is_named() -> Result<()> {
     let now = now_ms();
     let symbols = ["", "job", "a", "__name__", "hits_total", "trace_id", "x", "Hits of\nall.", "unused"];
     let good = Series2 {
-        // Not sorted, as receivers must take it.
+        // The labels are unsorted, which receivers must accept.
         labels_refs: vec![1, 2, 3, 4],
         samples: vec![(now - 1000, 1.0), (now, 2.0)],
         exemplars: vec![(vec![5, 6], 0.25, now)],
@@ -73,7 +74,7 @@ async fn what_is_written_is_counted_and_what_is_not_is_named() -> Result<()> {
         let (status, counts, text) = write(&endpoint, MESSAGE, body).await?;
         ensure!(status == 400 && counts == [Some(0); 3], "{what}: {status} {counts:?}: {text}");
     }
-    // Version 1 has no such headers, whatever the version header says.
+    // A response to version 1 has no such headers, whatever the version header says.
     let (status, counts, _) = write(&endpoint, "application/x-protobuf", compress(&encode(&[]))).await?;
     ensure!(status == 204 && counts == [None; 3], "{status} {counts:?}");
     let (status, counts, _) = write(&endpoint, "image/png", Vec::new()).await?;

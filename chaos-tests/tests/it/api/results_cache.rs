@@ -1,4 +1,5 @@
-//! The results cache returns what a query would compute now. `answers.rs` checks that with random queries.
+//! Tests that the results cache returns what a query would compute now. `cache_consistency.rs` checks this
+//! with random queries.
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
@@ -79,7 +80,7 @@ async fn warnings_belong_to_the_steps_that_cause_them() -> Result<()> {
             with_info += usize::from(response.contains("PromQL info"));
         }
         ensure!(with_info == ranges_with_info, "{query}: {with_info} responses have an info");
-        // An info that every step causes does not turn the cache off.
+        // An info annotation that every step causes does not disable the cache.
         let hits = count(&cluster, "saturn_query_frontend_known_steps_total").await? - hits;
         ensure!(
             hits >= if ranges_with_info == ranges.len() { 140.0 } else { 31.0 },

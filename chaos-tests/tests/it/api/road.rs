@@ -1,5 +1,6 @@
-//! The whole road: Prometheus scrapes and writes to two of three nodes, every node answers as Prometheus
-//! does. Then one node dies while writing goes on, and nothing that was acked is missing.
+//! End-to-end test: Prometheus scrapes and writes to two of three nodes, and every node returns the same
+//! results as Prometheus. Then one node is killed while writes continue, and no acknowledged sample may be
+//! missing.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::api::queries::{compare_all, settled_time_ms};
 
 const TENANT: &str = "road";
 
-/// Scrapes before the first comparison; the queries reach 15 seconds back.
+/// Number of scrapes before the first comparison. The queries look back 15 seconds.
 const SCRAPES: f64 = 20.0;
 
 /// How long the newest scrapes may take to arrive at Saturn.
@@ -22,7 +23,7 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(20);
 /// How long the survivors may take to serve after a node was killed.
 const SURVIVE_LIMIT: Duration = Duration::from_secs(20);
 
-/// The node that is killed: the founder, and none of those that Prometheus writes to.
+/// The node to kill. It is the bootstrap node, and Prometheus does not write to it.
 const VICTIM: usize = 0;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -90,7 +91,7 @@ async fn wait_scrapes(truth: &Endpoint) -> Result<()> {
     .await
 }
 
-/// Compares these nodes with Prometheus, once they have all that Prometheus has up to some recent moment.
+/// Compares these nodes with Prometheus, once they have all of its samples up to a recent timestamp.
 async fn compare_nodes(cluster: &Cluster, truth: &Endpoint, nodes: &[usize]) -> Result<()> {
     let time_ms = settled_time_ms(truth).await?;
     let samples = "sum(count_over_time(up[20s])) + sum(count_over_time(scrape_duration_seconds[20s]))";

@@ -1,4 +1,4 @@
-//! Traced requests: a query says where its time went, and a collector gets the spans of all nodes.
+//! Tests request tracing: query traces in responses, and the export of all nodes' spans to a collector.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
-/// Names of spans by trace and node.
+/// Span names by trace and node.
 type Collected = Arc<Mutex<BTreeMap<(String, String), BTreeSet<String>>>>;
 
-/// What OpenTelemetry's collector does, as far as nodes see it.
+/// Minimal OpenTelemetry trace collector.
 struct Collector(Collected);
 
 #[tonic::async_trait]
@@ -57,7 +57,7 @@ async fn write(endpoint: &Endpoint) -> Result<()> {
     Ok(())
 }
 
-/// All texts of a trace.
+/// Collects all messages of a trace.
 fn texts(trace: &Value, into: &mut Vec<String>) {
     into.extend(trace["message"].as_str().map(str::to_owned));
     trace["children"].as_array().into_iter().flatten().for_each(|part| texts(part, into));

@@ -1,4 +1,4 @@
-//! Three nodes and an object store that speaks S3.
+//! Tests backup and restore with three nodes and an S3-compatible object store.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::{DAY, DAYS, INTERVALS, MINUTE, archived, fill, first_day, key_file};
 
 const EXPIRED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Where the archive is, and who may read it.
+/// Location and credentials of the archive.
 struct Place {
     url: String,
     key: String,
@@ -26,7 +26,7 @@ impl Place {
         Ok(Self { url, key: key_file(folder)?, environment: store.environment() })
     }
 
-    /// A new cluster of three nodes.
+    /// Starts a new cluster of three nodes that uses this archive.
     async fn cluster(&self) -> Result<Cluster> {
         let extra_args = vec![
             "--web.enable-admin-api".to_owned(),
@@ -55,7 +55,7 @@ fn old(cluster: &Cluster, index: usize) -> Endpoint {
     cluster.endpoint(index, "old")
 }
 
-/// What needs each sample, of the first two days.
+/// Runs queries over the first two days that need raw samples.
 async fn details(endpoint: &Endpoint) -> Result<Vec<Answer>> {
     let mut answers = Vec::new();
     for (query, at) in [
@@ -78,12 +78,12 @@ async fn expect(cluster: &Cluster, before: &[Answer]) -> Result<()> {
     Ok(())
 }
 
-/// The store goes away: writes go on, and answers say what they lack.
+/// Pauses the object store. Writes must continue, and query results must warn about the missing data.
 async fn away(cluster: &Cluster, store: &mut ObjectStore) -> Result<()> {
     store.pause()?;
     let fresh = [Series::new(&[("__name__", "fresh")], &[(now_ms() - MINUTE, 1.0)])];
     let reply = old(cluster, 0).write(&fresh).await;
-    // Nobody has read that day yet.
+    // That day has not been read yet, so it is not cached.
     let at = first_day() + DAYS * DAY;
     let answer = old(cluster, 0).query("quantile_over_time(0.5, load[13h])", at).await;
     store.resume()?;
@@ -142,12 +142,12 @@ async fn old_samples_are_read_in_the_archive_and_a_lost_cluster_comes_back() -> 
     let verify = ["archive", "verify", &place.url, "--archive-key-file", &place.key];
     let text = cluster.saturnctl(0, &verify)?;
     ensure!(text.contains(&format!("{samples} samples")) && text.contains("everything is intact"), "{text}");
-    // Its data goes with it.
+    // Finishing the cluster deletes its data directories.
     cluster.finish().await?;
     let cluster = place.cluster().await?;
     let early = cluster.saturnctl(2, &["archive", "restore", "--yes", "--at", "2020-01-01T00:00:00Z"]);
     ensure!(format!("{early:?}").contains("no state of that time"), "{early:?}");
-    // The first day stays in the archive, and is found there at once.
+    // The first day is not downloaded, but can be queried in the archive immediately.
     let text = cluster.saturnctl(2, &["archive", "restore", "--yes", "--samples", "5d"])?;
     ensure!(text.contains("The restore of node-1 is done"), "{text}");
     expect(&cluster, &before).await.context("after the restore")?;

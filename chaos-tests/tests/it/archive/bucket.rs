@@ -1,4 +1,4 @@
-//! The bucket of a test: a folder, or one in SeaweedFS under `make archive-s3`.
+//! Test bucket for the archive: a local directory, or a SeaweedFS bucket under `make archive-s3`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -75,7 +75,7 @@ impl Bucket {
         Ok(())
     }
 
-    /// Copies the objects with a prefix into a folder.
+    /// Copies the objects with a prefix into a directory.
     pub(super) async fn download(&self, prefix: &str, folder: &Path) -> Result<()> {
         for (name, bytes) in self.objects_in(prefix).await? {
             let path = folder.join(name);

@@ -1,4 +1,4 @@
-//! Restores that are drills, that meet damaged objects, or that follow a recovery.
+//! Tests restore drills, restores with damaged objects, and restores after `ring recover`.
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ async fn a_drill_changes_nothing_in_the_archive_and_names_damaged_objects() -> R
     drill.finish().await?;
     ensure!(bucket.contents().await? == before, "the drill has written to the archive");
 
-    // All objects of the first day are cut short, or replaced by a file of another program.
+    // All objects of the first day are truncated, or replaced by a file of another program.
     let day = jiff::Timestamp::from_millisecond(first_day())?.strftime("day/%F").to_string();
     for (number, (name, bytes)) in before.iter().filter(|(name, _)| name.contains(&day)).enumerate() {
         let damaged =

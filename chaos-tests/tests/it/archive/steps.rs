@@ -1,4 +1,5 @@
-//! A node dies at each step of an upload, and goes on where the archive is. DuckDB reads what others may read.
+//! Kills a node at each failpoint of an upload, and checks that it resumes from the state of the archive.
+//! DuckDB reads the Parquet export.
 
 use std::process::Command;
 use std::time::Duration;
@@ -44,7 +45,8 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
     let text = cluster.saturnctl(0, &["archive", "verify", &bucket.url(), "--archive-key-file", &key])?;
     ensure!(text.contains(&format!("{samples} samples")) && text.contains("everything is intact"), "{text}");
 
-    // Its disk counts as full, so the first day goes early. All that follows reads it in the archive.
+    // The node's disk counts as full, so the first day is evicted early. All following queries read that day
+    // from the archive.
     cluster.saturnctl(0, &["archive", "save"])?;
     eventually("the oldest day is released", Duration::from_secs(150), async || {
         let answer = old.query("max_over_time(load[5m])", first_day() + DAY / 2 + 1_000_123).await?;
@@ -52,7 +54,7 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
     })
     .await?;
 
-    // As many as PromQL counts, and the same in a file of samples.
+    // The count must equal that of PromQL, and that of a file of samples.
     bucket.download("open/", folder.path()).await?;
     let tables = format!("{}/open/*/*/*.parquet", folder.path().display());
     let hours = duckdb(&format!(
@@ -60,7 +62,7 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
     ))?;
     let end = first_day() + DAYS * DAY;
     let promql = old.query("max(max_over_time(load[3d]))", end).await?;
-    // The first sample is at midnight, and belongs to the hour before.
+    // The first sample is at midnight, and belongs to the previous hour.
     ensure!(
         hours == format!("{} {} {}", samples - JOBS.len() as u64, promql.single()?, JOBS.len()),
         "{hours}"
@@ -77,7 +79,7 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
     cluster.finish().await
 }
 
-/// The first row of the answer.
+/// Runs a DuckDB query, and returns the first row of the result.
 fn duckdb(query: &str) -> Result<String> {
     let python = peer_binary("aiosmtpd", "aiosmtpd, from PyPI")?.with_file_name("python");
     let script = "import duckdb, sys; print(*duckdb.sql(sys.argv[1]).fetchall()[0])";

@@ -1,4 +1,5 @@
-//! The parts of the public interface that only running programs show: the fields of responses, exit codes, and deprecated flags.
+//! Tests the parts of the public interface that only running programs show: response fields, exit codes and
+//! deprecated flags.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -82,7 +83,7 @@ async fn response_fields(cluster: &Cluster) -> Result<BTreeSet<String>> {
         let path = route.replace("{name}", name).replace("{uid}", "orders");
         let label = if route.ends_with("/route") { "&label=alertname=Always" } else { "" };
         let request = format!("{path}?{PARAMETERS}&start={}&end={end}{label}", end - 600);
-        // Some need other parameters. The list says which ones must respond.
+        // Some endpoints need other parameters. The reference list says which endpoints must respond.
         if let Ok(response) = fixture::get(cluster, 0, TENANT, &request).await {
             add_fields(&format!("GET {route} "), &response, &mut fields);
         }
@@ -96,7 +97,7 @@ async fn response_fields(cluster: &Cluster) -> Result<BTreeSet<String>> {
             &mut fields,
         );
     }
-    // The keys of this one are flags, which have their own list.
+    // The keys of this response are flags, which have their own list.
     fields.retain(|field| !field.starts_with("GET /api/v1/status/flags .data."));
     Ok(fields)
 }

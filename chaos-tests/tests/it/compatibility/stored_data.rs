@@ -1,4 +1,5 @@
-//! Opens the fixture of each format version (see `saturn_chaos_tests::fixture`), and compares with what that version responded.
+//! Opens the fixture of each format version (see `saturn_chaos_tests::fixture`), and compares the responses
+//! with those recorded from that version.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -14,10 +15,10 @@ use tempfile::TempDir;
 
 const FIXTURES: &str = "testdata/formats";
 const LIMIT: Duration = Duration::from_secs(60);
-/// The agent starts to send a backlog after a random delay of up to this.
+/// Maximum random delay before the agent starts to send its backlog.
 const BACKLOG_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// Unpacks each fixture into a folder of its own.
+/// Unpacks each fixture into its own directory.
 fn fixtures() -> Result<Vec<(PathBuf, TempDir, Contents)>> {
     let mut all = Vec::new();
     for file in std::fs::read_dir(FIXTURES)? {
@@ -34,7 +35,7 @@ fn fixtures() -> Result<Vec<(PathBuf, TempDir, Contents)>> {
     Ok(all)
 }
 
-/// Whether a response has everything that an earlier version's had. Objects may have gained fields.
+/// Whether a response contains everything that the recorded response did. Objects may have gained fields.
 fn includes(now: &Value, then: &Value) -> bool {
     match (now, then) {
         (Value::Object(now), Value::Object(then)) => {
@@ -47,7 +48,7 @@ fn includes(now: &Value, then: &Value) -> bool {
     }
 }
 
-/// Every node gives the recorded responses, without warnings.
+/// Checks that every node returns the recorded responses, without warnings.
 async fn compare(cluster: &Cluster, recorded: &[&Recorded]) -> Result<()> {
     ensure!(recorded.len() > 20, "only {} responses were recorded", recorded.len());
     for index in 0..cluster.size() {
@@ -68,7 +69,7 @@ async fn compare(cluster: &Cluster, recorded: &[&Recorded]) -> Result<()> {
     Ok(())
 }
 
-/// Keys, ingest settings and rules are not only listed but in force.
+/// Checks that API keys, ingest settings and rules are in effect, and not merely listed.
 async fn check_in_force(cluster: &Cluster, folder: &Path, contents: &Contents) -> Result<()> {
     let (shop, start_ms) = (cluster.endpoint(1, TENANT), now_ms());
     for (key, status) in [(&contents.key, 200), (&contents.revoked_key, 401)] {

@@ -1,5 +1,5 @@
-//! Kubernetes's API as far as `helm` and `kubectl` need it to install a chart: it keeps objects and hands them out. What runs
-//! them is in `pods.rs`.
+//! Fake Kubernetes API server, with just enough features for `helm` and `kubectl` to install a chart. It only
+//! stores and serves objects; the kubelet in `pods.rs` runs them.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use serde_json::{Value, json};
 
-/// Group and version, name in paths, kind, and whether its objects are in namespaces.
+/// Supported resources: group and version, name in paths, kind, and whether the resource is namespaced.
 const RESOURCES: [(&str, &str, &str, bool); 17] = [
     ("v1", "configmaps", "ConfigMap", true),
     ("v1", "namespaces", "Namespace", false),
@@ -39,10 +39,11 @@ const RESOURCES: [(&str, &str, &str, bool); 17] = [
     ("rbac.authorization.k8s.io/v1", "clusterrolebindings", "ClusterRoleBinding", false),
 ];
 
-/// By resource, namespace and name.
+/// Objects by resource, namespace and name.
 type Objects = BTreeMap<(String, String, String), Value>;
 
-/// See the module's description. It has a thread of its own, because the test waits for `helm`, and ends with the process.
+/// The fake API server. It runs on its own thread until the process exits, because the test blocks while
+/// `helm` runs.
 pub(super) struct ApiServer {
     objects: Arc<Mutex<Objects>>,
     address: SocketAddr,
@@ -63,7 +64,7 @@ impl ApiServer {
         Ok(Self { objects, address })
     }
 
-    /// What tells `helm` and `kubectl` where it is.
+    /// Returns a kubeconfig that points `helm` and `kubectl` at this server.
     pub(super) fn kubeconfig(&self) -> String {
         let cluster = json!({"name": "test", "cluster": {"server": format!("http://{}", self.address)}});
         let context = json!({"name": "test", "context": {"cluster": "test", "user": "test"}});
@@ -73,13 +74,13 @@ impl ApiServer {
         .to_string()
     }
 
-    /// An object, if there is one of this name.
+    /// Returns the object with this name, if it exists.
     pub(super) fn object(&self, resource: &str, namespace: &str, name: &str) -> Option<Value> {
         self.objects.lock().get(&(resource.to_owned(), namespace.to_owned(), name.to_owned())).cloned()
     }
 }
 
-/// A refusal as Kubernetes words it.
+/// Builds an error response in the format of Kubernetes.
 fn refusal(status: StatusCode, reason: &str) -> Response {
     let body = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": reason,
                       "message": reason, "code": status.as_u16()});
@@ -148,7 +149,7 @@ async fn answer(
     }
 }
 
-/// What tells clients which resources there are.
+/// Returns the API discovery document for a path.
 fn discover(path: &str) -> Option<Value> {
     let groups = || RESOURCES.iter().filter_map(|(group, ..)| group.split_once('/'));
     match path {
@@ -178,7 +179,7 @@ fn discover(path: &str) -> Option<Value> {
     }
 }
 
-/// The objects of a namespace, or of all, with the labels that a query asks for.
+/// Returns the objects of one namespace, or of all, that match the label selector in a query string.
 fn chosen(objects: &Objects, (resource, namespace, _): &(String, String, String), query: &str) -> Vec<Value> {
     let url = reqwest::Url::parse(&format!("http://localhost/?{query}"));
     let parameters = url.iter().flat_map(reqwest::Url::query_pairs);
@@ -194,7 +195,7 @@ fn chosen(objects: &Objects, (resource, namespace, _): &(String, String, String)
     objects.filter(fits).cloned().collect()
 }
 
-/// An object as clients send it: in JSON or YAML, or, where Helm keeps its releases, in protobuf.
+/// Parses an object from JSON or YAML, or from protobuf for the secrets in which Helm stores its releases.
 fn parse(content_type: &str, kind: &str, body: &[u8]) -> Result<Value> {
     if content_type != "application/vnd.kubernetes.protobuf" {
         let text = std::str::from_utf8(body)?;

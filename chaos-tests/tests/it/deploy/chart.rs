@@ -1,4 +1,5 @@
-//! The Helm chart, by the real `helm` in two versions: what it makes is valid, safe, and refuses what cannot work.
+//! Tests the Helm chart with two versions of the real `helm`: the manifests are valid and secure, and invalid
+//! values are rejected.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{Agent, peer_binary};
 use serde_json::Value;
 
-/// Versions of Kubernetes, each with the `helm` of its time.
+/// Kubernetes versions to test, each with a contemporary `helm`.
 const VERSIONS: [&str; 2] = ["1.32", "1.35"];
 /// The oldest Kubernetes that the chart allows.
 const OLDEST: &str = "1.28";
@@ -16,7 +17,7 @@ pub(super) fn folder() -> PathBuf {
     PathBuf::from("../deploy/helm/saturn")
 }
 
-/// `helm` or `kubectl` of the time of a version of Kubernetes.
+/// Returns the path of the `helm` or `kubectl` that is contemporary with a Kubernetes version.
 pub(super) fn tool(version: &str, name: &str) -> Result<PathBuf> {
     let cache = std::env::home_dir().context("no home")?.join(".cache/saturn/kubernetes");
     let program = cache.join(version).join(name).join(name);
@@ -24,7 +25,7 @@ pub(super) fn tool(version: &str, name: &str) -> Result<PathBuf> {
     Ok(program)
 }
 
-/// Runs `helm`; returns whether it succeeded, and what it said.
+/// Runs `helm`. Returns whether it succeeded, and its output.
 fn helm(version: &str, args: &[&str]) -> Result<(bool, String)> {
     let mut command = Command::new(tool(version, "helm")?);
     let output = command.args(&args[..1]).arg(folder()).args(&args[1..]).output()?;
@@ -32,7 +33,7 @@ fn helm(version: &str, args: &[&str]) -> Result<(bool, String)> {
     Ok((output.status.success(), String::from_utf8(text)?))
 }
 
-/// What the chart makes with these arguments.
+/// Renders the chart with these arguments.
 pub(super) fn rendered(version: &str, args: &[&str]) -> Result<String> {
     let (is_good, text) =
         helm(version, &[&["template", "--name-template=my", "--namespace=metrics"], args].concat())?;
@@ -40,7 +41,7 @@ pub(super) fn rendered(version: &str, args: &[&str]) -> Result<String> {
     Ok(text)
 }
 
-/// The objects of a file.
+/// Parses the objects in a YAML stream.
 pub(super) fn objects(text: &str) -> Result<Vec<Value>> {
     let objects: Vec<Option<Value>> = serde_saphyr::from_multiple(text)?;
     Ok(objects.into_iter().flatten().collect())
@@ -57,11 +58,11 @@ pub(super) fn validate(text: &str, version: &str) -> Result<()> {
     Ok(())
 }
 
-/// What the policy `restricted` of Kubernetes wants, and what else a pod should have.
+/// Checks a pod against the `restricted` Pod Security Standard and other good practices.
 fn check_pod(name: &str, pod: &Value) -> Result<()> {
     let security = &pod["securityContext"];
     ensure!(security["seccompProfile"]["type"] == "RuntimeDefault", "{name}: {security}");
-    // The agent is there to look at the host and its pods.
+    // The agent's purpose is to observe the host and its pods.
     if !name.contains("DaemonSet") {
         ensure!(security["runAsNonRoot"] == true && security["runAsUser"] == 65532, "{name}: {security}");
         ensure!(pod["automountServiceAccountToken"] == false, "{name} can use the API of Kubernetes");
@@ -93,7 +94,7 @@ fn what_the_chart_makes_is_valid_and_safe() -> Result<()> {
             let values = format!("--values={}", example.display());
             let newest = rendered(version, &[&values, "--kube-version=1.35.0"])?;
             validate(&newest, "1.35")?;
-            // Zones are told to pods since 1.35.
+            // Kubernetes passes the zone to pods since 1.35.
             let oldest = rendered(version, &[&values, "--set=zones=false", "--kube-version=1.28.0"])?;
             validate(&oldest, OLDEST)?;
             let mut pods = 0;

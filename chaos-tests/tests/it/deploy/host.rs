@@ -1,4 +1,5 @@
-//! Hosts for the packages: small Debians that systemd runs, with the addresses 10.0.0.1, 10.0.0.2 and so on.
+//! Test hosts for the packages: minimal Debian containers that run systemd, with the addresses 10.0.0.1,
+//! 10.0.0.2 and so on.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -10,8 +11,9 @@ use saturn_chaos_tests::PrivateNetwork;
 /// How long a host may take to boot.
 const BOOTS_WITHIN: Duration = Duration::from_secs(60);
 
-/// Boots the system in the folder `$0`. It gets control groups of its own, because two systems in the same
-/// one would stop each other's services. They are where systemd looks for them, with version 1 or 2.
+/// Script that boots the system in the directory `$0`. Each system gets its own cgroups, because two systems
+/// in the same cgroup would stop each other's services. The cgroups are created where systemd expects them,
+/// for both cgroup v1 and v2.
 const BOOT: &str = r#"
 group=saturn-test-$$
 cd /sys/fs/cgroup
@@ -24,7 +26,7 @@ for tree in . systemd unified; do
 done
 "#;
 
-/// Runs a command to its end; fails with what it said.
+/// Runs a command to completion. If it fails, the error contains its output.
 pub(super) fn run(command: &mut Command) -> Result<String> {
     let output =
         command.output().with_context(|| format!("{command:?}: run `xtask/install-deps.sh test`"))?;
@@ -33,7 +35,7 @@ pub(super) fn run(command: &mut Command) -> Result<String> {
     Ok(said)
 }
 
-/// Runs a test in a network of its own, in which it reaches its hosts.
+/// Runs a test in a private network from which it can reach its hosts.
 pub(super) fn in_network_of_hosts(test: impl FnOnce() -> Result<()>) -> Result<()> {
     let _network = PrivateNetwork::enter()?;
     let bridge =
@@ -46,12 +48,12 @@ pub(super) fn in_network_of_hosts(test: impl FnOnce() -> Result<()>) -> Result<(
 pub(super) struct Host {
     root: PathBuf,
     boot: Child,
-    /// The process of its systemd.
+    /// Process ID of the host's systemd.
     init: String,
 }
 
 impl Host {
-    /// Boots a copy of the small Debian, with the packages in the home of root.
+    /// Boots a copy of the minimal Debian, with the packages in root's home directory.
     pub(super) fn boot(folder: &Path, number: u8, packages: &Path) -> Result<Self> {
         let debian = std::env::home_dir().context("no home")?.join(".cache/saturn/debian");
         ensure!(debian.is_dir(), "{} is missing: run `xtask/install-deps.sh test` as root", debian.display());
@@ -80,7 +82,8 @@ impl Host {
         Ok(host)
     }
 
-    /// Fails until systemd has started the system. It is the child of `systemd-nspawn`, which is that of `timeout`.
+    /// Finds the host's systemd, and fails until it has started the system. systemd is a child of
+    /// `systemd-nspawn`, which is a child of `timeout`.
     fn find_init(&mut self) -> Result<()> {
         let child = |parent: String, name| {
             run(Command::new("pgrep").args(["--exact", "--parent", parent.trim(), name]))
@@ -100,7 +103,7 @@ impl Host {
         command
     }
 
-    /// Runs commands as root, at home, until one fails.
+    /// Runs a script as root in root's home directory, stopping at the first failure.
     pub(super) fn run(&self, script: &str) -> Result<String> {
         run(&mut self.shell(script)).with_context(|| {
             run(&mut self.shell("journalctl --unit=saturn --unit=saturn-agent --lines=40"))
@@ -108,7 +111,7 @@ impl Host {
         })
     }
 
-    /// Where a file of the host is for the test.
+    /// Maps a path on the host to the path at which the test sees it.
     pub(super) fn file(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))
     }
@@ -116,7 +119,7 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        // A host that does not end by itself ends with its `timeout`.
+        // If the host does not shut down, its `timeout` kills it.
         let _ = self.shell("systemctl exit --force 0").output();
         let _ = self.boot.wait();
     }

@@ -1,7 +1,7 @@
-//! The commands and files of `docs/install.md` work as they are written, on hosts that systemd runs.
+//! Runs the commands and files of `docs/install.md` verbatim, on hosts with systemd.
 //!
-//! Two blocks are not run. `make dist` is the packages of the binaries under test, and Compose needs a Docker engine:
-//! `packages.rs` checks its file.
+//! Two blocks are not run. `make dist` is replaced by packages of the binaries under test. Compose needs a
+//! Docker engine, so `packages.rs` only checks its file.
 
 use std::fs;
 use std::process::Command;
@@ -15,7 +15,7 @@ use crate::markdown::{all, beginning_with, page};
 
 const PASSWORD: &str = "open sesame";
 
-/// What a reader on another processor would type.
+/// Adapts the page to this machine's CPU architecture, as a reader would.
 fn for_this_machine(page: String) -> String {
     if cfg!(target_arch = "aarch64") { page.replace("amd64", "arm64") } else { page }
 }
@@ -48,7 +48,7 @@ fn the_commands_of_the_installation_work() -> Result<()> {
                 "{copy_secret}\nchown -R saturn /etc/saturn/web.yml /etc/saturn/certificates\n{start}"
             ))?;
         }
-        // The reader takes a moment, too.
+        // A human reader would also take a moment here.
         hosts.iter().try_for_each(|host| host.run("systemctl start saturn").map(drop))?;
         let said = hosts[2].run(check)?;
         ensure!(said.contains("All is well.") && said.contains("zone-b"), "{said}");
@@ -57,7 +57,8 @@ fn the_commands_of_the_installation_work() -> Result<()> {
         let ask = "until saturnctl query instant up | grep 'job=\"own\"'; do sleep 1; done";
         hosts[1].run(&format!("{}\n{ask}", check.lines().next().unwrap_or_default()))?;
 
-        // Without its package, a host is fit for the archive, and for a single node.
+        // After the package is removed, the host can be reused for the archive installation and for a single
+        // node.
         hosts[2].run("dpkg --purge saturn; userdel saturn")?;
         let listen = "echo 'http: {listen: \":9090\"}' >> /etc/saturn/saturn.yml";
         let said = hosts[2].run(&format!("{by_hand}\n{single}\n{listen}\n{key}"))?;
@@ -66,7 +67,8 @@ fn the_commands_of_the_installation_work() -> Result<()> {
     })
 }
 
-/// A Prometheus that scrapes itself and sends as the page says, with its files on a host.
+/// Starts a Prometheus that scrapes itself and uses the page's remote-write configuration. Its files are on
+/// `host`.
 fn prometheus(host: &Host, remote_write: &str) -> Result<Process> {
     let home = host.file("/root");
     fs::write(home.join("saturn-password"), PASSWORD)?;

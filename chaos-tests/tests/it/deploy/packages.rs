@@ -1,5 +1,6 @@
-//! The packages of a release, made from the binaries under test. The Debian package spends its whole life in a small Debian
-//! that systemd runs: installed, started, upgraded, removed, purged. The files for Compose and Kubernetes are valid.
+//! Tests the release packages, built from the binaries under test. The Debian package is installed, started,
+//! upgraded, removed and purged in a minimal Debian with systemd. The files for Compose and Kubernetes must
+//! be valid.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +11,7 @@ use saturn_chaos_tests::{SaturnBinaries, peer_binary};
 use super::chart::{objects, validate};
 use super::host::{Host, in_network_of_hosts, run};
 
-/// The life of the package, as an administrator sees it.
+/// Script that takes the package through its lifecycle, as an administrator would.
 const LIFE: &str = r#"
 is() { test "$(systemctl is-active saturn)" = "$1"; }
 process() { systemctl show --property=MainPID --value saturn; }
@@ -59,7 +60,7 @@ test ! -e /var/lib/saturn
 test ! -e /etc/saturn
 "#;
 
-/// Returns the folder of the packages. The first test of a run builds them, and the others reuse them.
+/// Returns the directory of the packages. The first test of a run builds them, and the others reuse them.
 pub(super) fn make() -> Result<PathBuf> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
     let (binaries, packages, built_by) = (folder.join("bin"), folder.join("dist"), folder.join("run-id"));
@@ -71,7 +72,7 @@ pub(super) fn make() -> Result<PathBuf> {
         return Ok(packages);
     }
     let built = SaturnBinaries::locate();
-    // To pack their debug information and symbols as well would take much longer.
+    // Packaging the binaries with debug information and symbols would take much longer.
     for (program, name) in
         [(built.agent(), "saturn-agent"), (built.saturn, "saturn"), (built.saturnctl, "saturnctl")]
     {

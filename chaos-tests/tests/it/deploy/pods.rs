@@ -1,8 +1,9 @@
-//! The life of an installation on Kubernetes: the real `helm` gives the chart's objects to an API server, and a kubelet makes
-//! processes of them, under load.
+//! Tests the lifecycle of a Kubernetes installation under load. The real `helm` submits the chart's objects
+//! to a fake API server, and a fake kubelet runs them as processes.
 //!
-//! The kubelet runs pods as Kubernetes would: the files of the image as a root that cannot be written, the user 65532, secrets
-//! and configuration as mounted files, an address of its own that changes with each start, and one name for all.
+//! The kubelet runs pods as Kubernetes would: with the image as a read-only root file system, as user 65532,
+//! with secrets and configuration as mounted files, with a new address on each start, and with one DNS name
+//! for all pods.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -30,10 +31,10 @@ use crate::markdown::{all, page};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const NAMESPACE: &str = "metrics";
-/// Of the host, as pods see it.
+/// Address of the host, as seen from pods.
 const HOST: Ipv4Addr = Ipv4Addr::new(10, 244, 0, 1);
 
-/// Prepares the root of a pod in a mount namespace of its own, and becomes its program.
+/// Script that prepares a pod's root in its own mount namespace, and then executes the pod's program.
 const ENTER: &str = r#"
 hostname "$POD"
 mount --bind "$ROOTFS" "$ROOTFS"
@@ -47,7 +48,8 @@ mount -o remount,ro,bind "$ROOTFS"
 exec chroot --userspec=65532:65532 "$ROOTFS" /bin/saturn "$@"
 "#;
 
-/// What stands in for a registry, and for the parts of Kubernetes's API that the server of these tests lacks.
+/// Shell functions that replace the image registry, and the parts of the Kubernetes API that the fake server
+/// lacks.
 const SHELL: &str = r#"
 enter=("$@")
 make() { test "$1" = image; }
@@ -62,13 +64,13 @@ fn run(command: &str) -> Result<()> {
     host::run(Command::new("sh").args(["-ec", command])).map(drop)
 }
 
-/// A client of the API server, as people use it.
+/// Runs `helm` and `kubectl` against the API server.
 struct Client {
     kubeconfig: PathBuf,
 }
 
 impl Client {
-    /// Runs `helm`, or `kubectl`; returns what it says, or the error if it refuses.
+    /// Runs `helm` or `kubectl`. Returns its output, or an error if it fails.
     fn run(&self, tool: &str, args: &[&str]) -> Result<String> {
         let mut command = Command::new(chart::tool("1.35", tool)?);
         command.args(args).args(["--namespace", NAMESPACE, "--kubeconfig"]).arg(&self.kubeconfig);
@@ -78,7 +80,7 @@ impl Client {
         Ok(said)
     }
 
-    /// Runs commands of a page in the root of the repository; `kubectl exec` reaches the first of the pods.
+    /// Runs commands from the documentation in the repository root. `kubectl exec` enters the first pod.
     fn follow(&self, commands: &str, pods: &[Pod]) -> Result<String> {
         let mut shell = Command::new("bash");
         shell
@@ -89,7 +91,7 @@ impl Client {
         host::run(shell.current_dir(".."))
     }
 
-    /// Installs the chart or changes the installation, which keeps the values that are not given.
+    /// Installs or upgrades the chart. Values that are not given are kept.
     fn upgrade(&self, values: &[&str]) -> Result<String> {
         let folder = chart::folder().display().to_string();
         let mut args = vec!["upgrade", "--install", "saturn", &folder, "--reuse-values"];
@@ -103,7 +105,7 @@ struct Pod {
     name: String,
     address: Ipv4Addr,
     environment: Vec<(String, String)>,
-    /// What it was made from: with another one, it is made anew.
+    /// The template that the pod was created from. The pod is recreated when the template changes.
     template: Value,
     process: Process,
 }
@@ -113,7 +115,7 @@ impl Pod {
         Endpoint::plain(&format!("http://{}:9090", self.address))
     }
 
-    /// What `kubectl exec` does: it takes the program and its arguments.
+    /// Returns the equivalent of `kubectl exec`. The caller appends the program and its arguments.
     fn enter(&self) -> Vec<String> {
         let variables = self.environment.iter().map(|(name, value)| format!("{name}={value}"));
         let enter = format!(
@@ -143,7 +145,7 @@ impl Pod {
         .await
     }
 
-    /// Ends the pod as Kubernetes does.
+    /// Terminates the pod as Kubernetes does.
     async fn stop(&mut self) -> Result<()> {
         self.process.signal(Signal::Terminate)?;
         let status = self.process.wait_end(LIMIT).await?;
@@ -152,14 +154,14 @@ impl Pod {
     }
 }
 
-/// Runs the pods of the StatefulSet that the API server has.
+/// Fake kubelet that runs the pods of the StatefulSet in the API server.
 struct Kubelet {
     folder: PathBuf,
     api: ApiServer,
     names: NameServer,
     started: u8,
     pods: Vec<Pod>,
-    /// Where clients are led.
+    /// Addresses of the ready pods, to which clients are routed.
     targets: Arc<Mutex<Vec<Ipv4Addr>>>,
 }
 
@@ -181,8 +183,8 @@ impl Kubelet {
         self.folder.join(format!("volumes-{pod}/data"))
     }
 
-    /// Makes what runs what the API server wants: missing pods at once, surplus ones away, and then others than wanted anew, from
-    /// the last to the first.
+    /// Reconciles the pods with the StatefulSet: starts missing pods, stops surplus pods, and then recreates
+    /// outdated pods from the last to the first.
     async fn settle(&mut self) -> Result<()> {
         let set = self.api.object("statefulsets", NAMESPACE, "saturn").unwrap_or_default();
         let wanted = usize::try_from(set["spec"]["replicas"].as_u64().unwrap_or_default())?;
@@ -210,7 +212,8 @@ impl Kubelet {
         Ok(())
     }
 
-    /// The common name leads to all pods, ready or not, and clients only to those that are.
+    /// Waits until all pods are ready. The DNS name resolves to all pods, but clients are routed only to
+    /// ready ones.
     async fn all_ready(&mut self) -> Result<()> {
         let addresses: Vec<Ipv4Addr> = self.pods.iter().map(|pod| pod.address).collect();
         self.names.set(addresses.clone());
@@ -255,7 +258,7 @@ impl Kubelet {
                 "sh",
             ])
             .args(args)
-            // A pod inherits nothing from its host. The search path is for the script that enters it.
+            // A pod inherits no environment from its host. `PATH` is for the script that enters the pod.
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .envs(environment.iter().cloned())
@@ -267,7 +270,8 @@ impl Kubelet {
         Ok(Pod { name, address, environment, template: template.clone(), process })
     }
 
-    /// Provides a pod's volumes, each below the name of its path. Files belong to root, and the pod's group may read them.
+    /// Creates a pod's volumes, each in a directory named after its mount path. Files belong to root, and are
+    /// readable by the pod's group.
     fn mount(&self, pod: &str, spec: &Value) -> Result<()> {
         let volumes = self.folder.join(format!("volumes-{pod}"));
         for mount in spec["containers"][0]["volumeMounts"].as_array().context("mounts")? {
@@ -276,7 +280,7 @@ impl Kubelet {
             std::fs::create_dir_all(self.folder.join("rootfs").join(path))?;
             let volume = spec["volumes"].as_array().context("volumes")?;
             let Some(volume) = volume.iter().find(|volume| volume["name"] == mount["name"]) else {
-                // The pod's disk, which stays.
+                // The pod's persistent volume.
                 if !folder.exists() {
                     std::fs::create_dir_all(&folder)?;
                     std::fs::set_permissions(&folder, PermissionsExt::from_mode(0o2775))?;
@@ -301,7 +305,7 @@ impl Kubelet {
     }
 }
 
-/// The files that a config map or a secret becomes.
+/// Returns the files of a mounted ConfigMap or Secret.
 fn files(object: &Value) -> Result<BTreeMap<String, Vec<u8>>> {
     let mut files = BTreeMap::new();
     for part in ["data", "stringData"] {
@@ -329,7 +333,7 @@ fn environment(container: &Value, pod: &str, address: Ipv4Addr) -> Result<Vec<(S
     Ok(environment)
 }
 
-/// Writes one sample after the other to whatever pod takes it, as a service of Kubernetes would lead there.
+/// Writes one sample at a time to any pod that accepts it, as if through a Kubernetes Service.
 struct Load {
     stop: Arc<AtomicBool>,
     acked: Arc<AtomicU64>,
@@ -351,7 +355,7 @@ impl Load {
         Ok(())
     }
 
-    /// Ends it; returns how many samples were acknowledged.
+    /// Stops writing, and returns the number of acknowledged samples.
     async fn stop(self) -> Result<u64> {
         self.stop.store(true, Ordering::Relaxed);
         self.writing.await?;
@@ -378,7 +382,7 @@ async fn write(key: String, pods: Arc<Mutex<Vec<Ipv4Addr>>>, stop: Arc<AtomicBoo
     }
 }
 
-/// Fails unless each pod finds so many samples.
+/// Fails unless a query through each pod finds `acked` samples.
 async fn check(pods: &[Pod], key: &str, acked: u64) -> Result<()> {
     for pod in pods {
         let query = format!("http://{}:9090/api/v1/query?query=count_over_time(writes[1h])", pod.address);
@@ -390,7 +394,7 @@ async fn check(pods: &[Pod], key: &str, acked: u64) -> Result<()> {
     Ok(())
 }
 
-/// A cluster of Kubernetes without anything in it.
+/// Starts an empty fake Kubernetes cluster.
 fn kubernetes(folder: &Path, network: &PrivateNetwork) -> Result<(Client, Kubelet)> {
     run(&format!("ip link add pods type bridge; ip address add {HOST}/24 dev pods; ip link set pods up"))?;
     let api = ApiServer::start()?;
@@ -486,7 +490,7 @@ fn an_installation_lives_through_everything_and_loses_nothing() -> Result<()> {
         let acked = load.stop().await?;
         check(&kubelet.pods, &key, acked).await?;
 
-        // The disks and the secret outlive the release, so that the next one finds everything.
+        // The volumes and the secret outlive the release, so the next release finds all data.
         client.run("helm", &["uninstall", "saturn"])?;
         kubelet.settle().await.context("uninstall")?;
         ensure!(kubelet.pods.is_empty());

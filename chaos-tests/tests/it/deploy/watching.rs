@@ -1,4 +1,4 @@
-//! What operators watch Saturn with: alert rules, their runbooks and the dashboards agree with the metrics of the nodes
+//! Tests that the alert rules, runbooks and dashboards for monitoring Saturn agree with the nodes' metrics
 //! and with each other.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,11 +19,11 @@ use crate::alerting::{Inbox, configure, set_rules};
 use crate::senders::shows;
 use crate::tools::demo;
 
-/// How long a metric may take to appear: some need two scrapes, or something that happens every now and then.
+/// Timeout for a metric to appear. Some metrics need two scrapes or a periodic event.
 const LIMIT: Duration = Duration::from_secs(120);
 const END_LIMIT: Duration = Duration::from_secs(40);
 
-/// The files with alert rules, and the name of the object that the chart makes of each.
+/// The alert rule files, each with the name of the object that the chart creates from it.
 const RULES: [(&str, &str); 3] =
     [("saturn", "my-saturn"), ("hosts", "my-saturn-hosts"), ("watchdog", "my-saturn-watchdog")];
 
@@ -37,7 +37,7 @@ fn promtool(args: [&str; 2]) -> Result<Command> {
     Ok(command)
 }
 
-/// Fails with what the command says, unless it succeeds.
+/// Runs a command. If it fails, the error contains its output.
 fn succeeds(command: &mut Command) -> Result<()> {
     let output = command.output()?;
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -59,7 +59,7 @@ fn rules() -> Result<Vec<Value>> {
     Ok(files.concat())
 }
 
-/// The dashboards by the names of their files.
+/// Returns the dashboards by file name.
 fn dashboards() -> Result<BTreeMap<String, Value>> {
     let mut dashboards = BTreeMap::new();
     for file in std::fs::read_dir(deploy("dashboards"))? {
@@ -71,7 +71,7 @@ fn dashboards() -> Result<BTreeMap<String, Value>> {
     Ok(dashboards)
 }
 
-/// What variables of dashboards stand for on the demo.
+/// Values of the dashboard variables for the demo.
 const CHOSEN: [(&str, &str); 7] = [
     ("$__rate_interval", "1m"),
     ("$__interval", "1m"),
@@ -82,7 +82,7 @@ const CHOSEN: [(&str, &str); 7] = [
     ("$by", "service"),
 ];
 
-/// Every query of every panel, behind the name of the panel.
+/// Returns every query of every panel, with the panel's name.
 fn panel_queries() -> Result<Vec<(String, String)>> {
     let mut queries = Vec::new();
     for (file, dashboard) in dashboards()? {
@@ -96,22 +96,22 @@ fn panel_queries() -> Result<Vec<(String, String)>> {
     Ok(queries)
 }
 
-/// The metrics of nodes that a query names.
+/// Returns the node metrics that a query uses.
 fn metrics_in(query: &str) -> impl Iterator<Item = &str> {
     let words = query.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    // Usage of tenants is written down, and not scraped. The test of the demo looks for the metrics of agents.
+    // Tenant usage is written by the nodes, not scraped. The test on the demo covers the agent's metrics.
     let words = words.filter(|word| !word.starts_with("saturn_usage_") && !word.starts_with("saturn_agent_"));
     words.filter(|word| word.starts_with("saturn_") || word.starts_with("process_"))
 }
 
-/// Those of `wanted` that are not in what a node answers at `/metrics`.
+/// Returns the metrics in `wanted` that a node's `/metrics` exposition lacks.
 fn missing(wanted: &BTreeSet<String>, exposition: &str) -> Vec<String> {
     let series = exposition.lines().filter(|line| !line.starts_with('#'));
     let present: BTreeSet<&str> = series.filter_map(|line| line.split(['{', ' ']).next()).collect();
     wanted.iter().filter(|name| !present.contains(name.as_str())).cloned().collect()
 }
 
-/// The page with all metrics that nodes describe.
+/// Generates the reference page of all metrics from an exposition.
 fn reference(exposition: &str) -> String {
     let said = |what: &str| -> BTreeMap<&str, &str> {
         exposition.lines().filter_map(|line| line.strip_prefix(what)?.split_once(' ')).collect()
@@ -187,7 +187,7 @@ fn the_chart_installs_the_same_rules_and_dashboards() -> Result<()> {
 fn each_alert_has_a_runbook_and_each_runbook_an_alert() -> Result<()> {
     let page = std::fs::read_to_string(deploy("../docs/alerts.md"))?;
     let headings = page.lines().filter_map(|line| line.strip_prefix("## "));
-    // Only alerts have names of one word.
+    // Only the headings of alerts are a single word.
     let sections: BTreeSet<&str> = headings.filter(|heading| !heading.contains(' ')).collect();
     let rules = rules()?;
     let alerts: BTreeSet<&str> = rules.iter().filter_map(|rule| rule["alert"].as_str()).collect();
@@ -233,7 +233,7 @@ fn panels_are_explained_and_leave_no_gap() -> Result<()> {
 async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_metric() -> Result<()> {
     let mut cluster = Cluster::new(ClusterOptions { nodes: 3, ..ClusterOptions::default() })?;
     cluster.tolerate(Tolerance::Warnings);
-    // Some metrics exist only where there are certificates, a file with users, or an archive.
+    // Some metrics exist only if certificates, a file with users or an archive are configured.
     let certificates = cluster.folder().join("certificates").display().to_string();
     cluster.saturnctl(0, &["certificate", "create", &certificates])?;
     let users = cluster.folder().join("web.yml");
@@ -249,7 +249,7 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
 
     let mut queries: Vec<String> = panel_queries()?.into_iter().map(|(_, query)| query).collect();
     queries.extend(rules()?.iter().filter_map(|rule| rule["expr"].as_str().map(str::to_owned)));
-    // These appear a moment after the first rule, and the reference needs them.
+    // These metrics appear shortly after the first rule is stored, and the reference needs them.
     queries
         .push("saturn_rule_lag_seconds saturn_rule_catch_up_slots_total saturn_notifications_total".into());
     let wanted: BTreeSet<String> =
@@ -260,7 +260,7 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     let config = format!("{{route: {{receiver: hook, group_wait: 0s}}, receivers: [{receiver}]}}");
     configure(&endpoint, &config).await?;
     set_rules(&endpoint, "ns", "{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}").await?;
-    // Somebody who is over two limits.
+    // A tenant that exceeds two limits.
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "limited", "series_max=0", "query_rate_max=1"])?;
     let limited = cluster.endpoint(0, "limited");
     limited.write(&[Series::new(&[("__name__", "m")], &[(now_ms(), 1.0)])]).await?;
@@ -269,12 +269,12 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     }
     endpoint.write(&[Series::new(&[("__name__", "late")], &[(now_ms() - 40_000, 1.0)])]).await?;
     let (exposition, all) = eventually("all metrics that rules and panels name", LIMIT, async || {
-        // What is counted by result appears with the first result.
+        // A counter with a result label appears with the first result.
         let written = endpoint.write(&[Series::new(&[("__name__", "m")], &[(now_ms(), 1.0)])]).await?;
         ensure!(written.status == 204, "{written:?}");
         endpoint.query("m", now_ms()).await?;
         let exposition = endpoint.get("/metrics", &[]).await?.text;
-        // Each rule is evaluated by one node, and one notifies.
+        // Each rule is evaluated by one node, and one node sends notifications.
         let mut all = exposition.clone();
         for index in 1..cluster.size() {
             all += &cluster.endpoint(index, "demo").get("/metrics", &[]).await?.text;
@@ -317,7 +317,7 @@ async fn each_panel_shows_something_on_the_demo() -> Result<()> {
         })
         .await?;
     }
-    // Saturn understands the rules as well.
+    // Saturn must accept the rules, too.
     for rule in rules()? {
         let query = rule["expr"].as_str().context("no query")?;
         endpoint.query(query, now_ms()).await?.complete()?;
@@ -331,7 +331,7 @@ async fn each_panel_shows_something_on_the_demo() -> Result<()> {
     Ok(())
 }
 
-/// How many test samples of a node ended so.
+/// Returns the number of canary checks with this outcome.
 async fn canaries(cluster: &Cluster, outcome: &str) -> Result<u64> {
     let text = Endpoint::plain(&cluster.url(0)).get("/metrics", &[]).await?.text;
     let start = format!("saturn_canary_checks_total{{outcome=\"{outcome}\"}} ");

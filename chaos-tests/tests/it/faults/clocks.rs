@@ -1,4 +1,4 @@
-//! Clocks that jump: nothing is deleted, no write is refused for good, and the operator is told.
+//! Tests clock jumps: no sample is deleted, no write is rejected permanently, and the operator is warned.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ const TENANT: &str = "clocks";
 const HOUR: Duration = Duration::from_secs(3600);
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 const LIMIT: Duration = Duration::from_secs(30);
-/// Samples of the past that lie in table files.
+/// Number of old samples that are flushed to disk.
 const FLUSHED: i64 = 100;
 const DAY_MS: i64 = 86_400_000;
 
@@ -21,7 +21,7 @@ async fn write(cluster: &Cluster, index: usize, name: &str, samples: &[(i64, f64
     Ok(())
 }
 
-/// Writes old samples, and has them flushed.
+/// Writes old samples and flushes them.
 async fn fill(cluster: &Cluster, now: i64) -> Result<()> {
     let old: Vec<(i64, f64)> = (0..FLUSHED).map(|i| (now - 3 * DAY_MS + i * 1000, 1.0)).collect();
     write(cluster, 0, "old", &old).await?;
@@ -29,7 +29,8 @@ async fn fill(cluster: &Cluster, now: i64) -> Result<()> {
     cluster.flush_and_compact().await
 }
 
-/// Every node takes writes of now, finds them when it is asked for now, and has all old samples.
+/// Checks that every node accepts writes at the current time, returns them at the current time, and has all
+/// old samples.
 async fn check(cluster: &Cluster, round: &str) -> Result<()> {
     for index in 0..cluster.size() {
         let endpoint = cluster.endpoint(index, TENANT);
@@ -74,7 +75,7 @@ async fn expired(cluster: &Cluster) -> Result<f64> {
     Ok(sum)
 }
 
-/// Starts a cluster, in which the clocks of `nodes` are wrong by an hour, and in the end a year ahead.
+/// Starts a cluster in which the clocks of `nodes` are first off by an hour, and finally a year ahead.
 async fn jump(nodes: &[usize]) -> Result<Cluster> {
     let extra_args = vec!["--web.enable-admin-api".to_owned()];
     let options = ClusterOptions { nodes: 3, extra_args, with_faults: true, ..ClusterOptions::default() };
@@ -84,14 +85,14 @@ async fn jump(nodes: &[usize]) -> Result<Cluster> {
     check(&cluster, "right").await?;
     for (name, faults) in [("behind", Faults::clock(HOUR, -1)), ("ahead", Faults::clock(HOUR, 1))] {
         set(&cluster, nodes, faults)?;
-        // At once, before any node has heard of the others' clocks.
+        // Check immediately, before any node has learnt the clocks of the others.
         check(&cluster, name).await?;
         doctor_names(&cluster, nodes).await?;
         check(&cluster, name).await?;
         set(&cluster, nodes, Faults::default())?;
     }
     set(&cluster, nodes, Faults::clock(YEAR, 1))?;
-    // Before the nodes have compared their clocks, and after.
+    // Check before and after the nodes have compared their clocks.
     cluster.flush_and_compact().await?;
     doctor_names(&cluster, nodes).await?;
     cluster.flush_and_compact().await?;
@@ -105,11 +106,11 @@ async fn clocks_that_jump_cost_nothing() -> Result<()> {
     let all = &[0, 1, 2][..];
     let (one_jumped, mut cluster) = tokio::try_join!(jump(&[1]), jump(all))?;
     one_jumped.finish().await?;
-    // A restart does not make the clocks right.
+    // A restart does not make the nodes trust their clocks.
     cluster.kill9_all()?;
     cluster.restart_all().await?;
     doctor_names(&cluster, all).await?;
-    // The operator says that they are: then the samples are a year old.
+    // Once the operator confirms the clocks, the samples count as a year old.
     let text = cluster.saturnctl(0, &["clock", "confirm"])?;
     ensure!(text.lines().count() == 3, "{text}");
     eventually("retention goes by the confirmed clocks", LIMIT, async || {

@@ -1,7 +1,8 @@
-//! The storage engine's crash safety: power cuts at random moments and at every named step, some of them again
-//! during recovery. After each: it opens, no acknowledged sample is lost, no value is wrong, and what was deleted stays deleted.
+//! Tests the storage engine's crash safety with power cuts at random times and at every failpoint, some of
+//! them repeated during recovery. After each cut the engine must open, with no acknowledged sample lost, no
+//! value wrong and no deletion undone.
 //!
-//! `SATURN_CUTS` says how many (`make power-cuts` does 200), `SATURN_SEED` repeats a run.
+//! `SATURN_CUTS` sets the number of cuts (`make power-cuts` does 200), and `SATURN_SEED` reproduces a run.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
@@ -15,15 +16,15 @@ use saturn_chaos_tests::PowerCutDisk;
 use saturn_chaos_tests::crash::{Said, Told};
 use saturn_storage::STEPS;
 
-/// Least cuts of a usual run, which is at every step once and at some random moments.
+/// Minimum number of cuts in a default run, which cuts once at every failpoint and at some random times.
 const CUTS: usize = 26;
-/// Cuts after which a run goes on with a new data directory.
+/// Number of cuts after which a run switches to a new data directory.
 const CUTS_PER_DIRECTORY: usize = 13;
-/// How long a step may take to be reached.
+/// Timeout for reaching a failpoint.
 const STEP_LIMIT: Duration = Duration::from_secs(40);
 const OPEN_LIMIT: Duration = Duration::from_secs(60);
 
-/// SplitMix64.
+/// SplitMix64 random number generator.
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
@@ -55,7 +56,7 @@ impl CrashWriter {
         let lines = BufReader::new(process.stdout.take().context("a pipe")?).lines();
         let heard = Arc::new(Mutex::new(Vec::new()));
         let shared = Arc::clone(&heard);
-        // A line that was cut off by the kill was never said.
+        // Ignore a line that the kill truncated.
         let listen = move || {
             for line in lines.map_while(Result::ok) {
                 if let Ok(said) = line.parse() {
@@ -66,7 +67,7 @@ impl CrashWriter {
         Ok(Self { process, heard, listener: Some(std::thread::spawn(listen)) })
     }
 
-    /// Waits until something was said. `None` if it was not in time.
+    /// Waits until the writer's events satisfy `wanted`. Returns `None` on timeout.
     fn wait(&mut self, limit: Duration, wanted: impl Fn(&[Said]) -> bool) -> Result<Option<()>> {
         let deadline = Instant::now() + limit;
         while Instant::now() < deadline {
@@ -84,10 +85,11 @@ impl CrashWriter {
         Ok(None)
     }
 
-    /// Ends it while `cut` takes the power away, and tells all that it said.
+    /// Kills the writer while `cut` cuts the power, and records all of its events in `expected`.
     ///
-    /// What it calls done while the power goes is not counted as done: Linux lets an fdatasync that races with
-    /// the ioctl return without an error and without having written (in 3 of 100 cuts of a plain file).
+    /// Operations that the writer reports as done during the cut do not count as done. Linux lets an
+    /// fdatasync that races with the ioctl return success without having written (in 3 of 100 cuts of a plain
+    /// file).
     fn kill(mut self, told: &mut Told, cut: impl FnOnce() -> Result<()>) -> Result<()> {
         let before = self.heard.lock().expect("nobody panics with it").len();
         cut()?;
@@ -110,7 +112,7 @@ impl Drop for CrashWriter {
     }
 }
 
-/// What happened in a run.
+/// Statistics of a run.
 #[derive(Debug, Default)]
 struct Tally {
     cuts: usize,
@@ -133,7 +135,7 @@ impl Run {
         self.disk.path().join(format!("data-{}", self.directory))
     }
 
-    /// Lets a writer run to `step`, or to a random moment, and cuts the power there.
+    /// Runs a writer until `failpoint`, or for a random time, and cuts the power there.
     async fn cut(&mut self, step: Option<&str>) -> Result<()> {
         let times = 1 + self.random.below(3);
         let stop = step.map(|step| (step, if step.starts_with("open: ") { 1 } else { times }));
@@ -195,8 +197,8 @@ async fn power_cuts_at_random_moments_and_at_every_step() -> Result<()> {
     let disk = PowerCutDisk::create(folder.path(), "disk")?;
     let (random, told, tally) = (Random(seed), Told::default(), Tally::default());
     let mut run = Run { disk, random, told, directory: 0, tally };
-    // Four of five cuts are at steps, all of them in turn.
-    // A run has fewer than the 32 days of which kept samples are joined; a test of the engine dies there.
+    // Four of five cuts are at failpoints, which are used in turn. The `join` failpoints are skipped, because
+    // a run has fewer than the 32 days whose downsampled data is joined. A test of the engine covers them.
     let all: Vec<&str> = STEPS.iter().copied().filter(|step| !step.starts_with("join: ")).collect();
     let mut steps = all.iter().copied().cycle();
     let started = Instant::now();

@@ -1,4 +1,5 @@
-//! Disks that fail for a moment: the storage goes on by itself once they work, and the operator is told meanwhile.
+//! Tests temporary disk failures: the operator is warned, and the storage recovers automatically once the
+//! disk works.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use saturn_chaos_tests::{Cluster, ClusterOptions, Faults, Tolerance, eventually,
 
 const TENANT: &str = "disks";
 const LIMIT: Duration = Duration::from_secs(30);
-/// Errno of Linux.
+/// Linux error numbers.
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
 
@@ -26,7 +27,7 @@ async fn a_disk_that_failed_for_a_moment_is_used_again() -> Result<()> {
     let start = now_ms() - 60_000;
     ensure!(write(&cluster, 0, start).await? == 204);
 
-    // One disk: the others go on, and the node says what is wrong with it.
+    // One disk fails. The other nodes continue, and the node reports the error.
     cluster.set_faults(1, Faults { sync_errno: EIO.into(), ..Faults::default() })?;
     ensure!(write(&cluster, 0, start + 1000).await? == 204);
     eventually("the node says that its storage has stopped", LIMIT, async || {
@@ -39,7 +40,7 @@ async fn a_disk_that_failed_for_a_moment_is_used_again() -> Result<()> {
     .await?;
     cluster.set_faults(1, Faults::default())?;
 
-    // No sample comes, and what the cluster decides cannot be written down.
+    // No samples arrive, but the cluster's metadata changes cannot be persisted.
     for index in 0..3 {
         cluster.set_faults(index, Faults::no_writes(EIO))?;
     }
@@ -53,10 +54,10 @@ async fn a_disk_that_failed_for_a_moment_is_used_again() -> Result<()> {
     })
     .await?;
 
-    // A node may still be starting again, and a node that starts without a disk answers no query.
+    // A node may still be restarting, and a node that starts without a working disk serves no queries.
     all_is_well(&cluster).await?;
 
-    // All disks: no write is taken, and queries are answered.
+    // All disks fail. Writes are rejected, but queries still work.
     for index in 0..3 {
         cluster.set_faults(index, Faults::no_writes(ENOSPC))?;
     }
@@ -86,7 +87,7 @@ async fn a_disk_that_failed_for_a_moment_is_used_again() -> Result<()> {
     cluster.finish().await
 }
 
-/// A disk may fail again while the node starts, also when it does so by itself because the disk worked.
+/// A disk may fail again during startup, including the automatic restart after the disk has recovered.
 #[tokio::test]
 async fn a_node_that_starts_while_its_disk_fails_waits_for_it() -> Result<()> {
     let options = ClusterOptions { nodes: 3, with_faults: true, ..ClusterOptions::default() };

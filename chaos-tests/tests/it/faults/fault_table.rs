@@ -1,4 +1,4 @@
-//! A short form of `make faults`: some rows, each for a few seconds.
+//! Short version of `make faults`: runs some of its scenarios for a few seconds each.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use saturn_chaos_tests::in_private_network;
 use saturn_chaos_tests::scenarios::{Fault, Stage};
 
 const LASTING: Duration = Duration::from_secs(6);
-/// Longer than in `make faults`, which has the machine to itself.
+/// Pause between writes. It is longer than in `make faults`, which has the machine to itself.
 const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
 #[test]

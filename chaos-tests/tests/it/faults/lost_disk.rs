@@ -1,7 +1,9 @@
-//! A disk that has lost what a node had acknowledged: the others remember, and it is repaired before it is read again.
+//! Tests disks that lose acknowledged data. The other nodes detect the loss, and the replica is repaired
+//! before it is read again.
 //!
-//! The loss is made by putting an older copy of a data directory in its place while the node is down; or nothing at all:
-//! an empty one takes its place by itself if the other replicas have everything, and else if the operator says so.
+//! The tests replace a stopped node's data directory with an older copy or with an empty directory. An empty
+//! directory is accepted automatically if the other replicas have all data, and otherwise only if the
+//! operator confirms it.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,11 +17,11 @@ use saturn_chaos_tests::{
 };
 
 const TENANT: &str = "lost";
-/// So many tenants that other nodes lead the shards of some.
+/// Enough tenants that other nodes lead the shards of some of them.
 const AUTHORS: [&str; 4] = ["a", "b", "c", "d"];
 const LIMIT: Duration = Duration::from_secs(60);
 const LOSS: &str = "the disk lost acknowledged data";
-/// Older than what is compared from time to time.
+/// An age beyond the range of the periodic replica comparison.
 const LONG_AGO_MS: i64 = 3 * 86_400_000;
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
@@ -28,7 +30,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Writes until so many samples more are acknowledged.
+/// Writes until `samples` more samples are acknowledged.
 async fn write(cluster: &Cluster, number: u32, samples: usize) -> Result<History> {
     let targets = (0..3).map(|index| cluster.endpoint(index, TENANT)).collect();
     let writer =
@@ -43,7 +45,7 @@ async fn metric(cluster: &Cluster, index: usize, name: &str) -> Result<u64> {
     Ok(value.with_context(|| format!("no {name}"))?.parse()?)
 }
 
-/// Deletes what is called `lost_doomed`, and waits until all nodes are known to have done it.
+/// Deletes the metric `lost_doomed`, and waits until all nodes have confirmed the deletion.
 async fn delete_doomed(cluster: &Cluster) -> Result<()> {
     let form = [("match[]", "lost_doomed".to_owned())];
     let reply = cluster.endpoint(0, TENANT).post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
@@ -58,7 +60,7 @@ async fn repaired(cluster: &Cluster, index: usize) -> Result<()> {
     .await
 }
 
-/// How often the node has said that its disk has lost something.
+/// Returns how often the node has logged a data loss.
 fn told(cluster: &Cluster, index: usize) -> Result<usize> {
     let log = cluster.log_text(index)?;
     Ok(log.lines().filter(|line| line.contains("level=error") && line.contains(LOSS)).count())
@@ -82,7 +84,7 @@ async fn an_older_copy_of_a_data_directory_is_noticed_and_repaired() -> Result<(
     cluster.restart(2).await?;
     ensure!(told(&cluster, 2)? == 0, "a clean restart has lost nothing: {}", cluster.log_text(2)?);
 
-    // The older copy knows nothing of this, and nobody will remember what was to be deleted.
+    // The older copy misses this deletion, and no node keeps its tombstone.
     delete_doomed(&cluster).await?;
     let old_time = now_ms() - LONG_AGO_MS;
     let ancient = [Series::new(&[("__name__", "lost_ancient")], &[(old_time, 7.0)])];
@@ -99,7 +101,7 @@ async fn an_older_copy_of_a_data_directory_is_noticed_and_repaired() -> Result<(
     repaired(&cluster, 2).await?;
     placement::equal_replicas(&cluster, &[0, 1, 2]).await?;
 
-    // What counts from here on: it is one of the two that answer.
+    // From here on, the repaired node is one of the two that serve queries.
     cluster.kill9(0)?;
     for history in [&before, &lost] {
         history.check(&cluster.endpoint(2, TENANT)).await?;
@@ -111,7 +113,7 @@ async fn an_older_copy_of_a_data_directory_is_noticed_and_repaired() -> Result<(
     ensure!(answer.complete()?.is_empty(), "what was deleted is back");
     cluster.restart(0).await?;
 
-    // The loss is over: neither a stop nor a kill makes it look like another one.
+    // After the repair, neither a clean stop nor a kill is mistaken for another loss.
     cluster.terminate(2).await?;
     cluster.restart(2).await?;
     cluster.kill9(2)?;
@@ -119,7 +121,7 @@ async fn an_older_copy_of_a_data_directory_is_noticed_and_repaired() -> Result<(
     ensure!(told(&cluster, 2)? == 1, "{}", cluster.log_text(2)?);
     ensure!(metric(&cluster, 2, "saturn_node_lost_shards").await? == 0);
 
-    // Another loss is noticed again.
+    // A second loss is detected, too.
     cluster.terminate(2).await?;
     let newer = cluster.folder().join("newer");
     copy(&data_dir, &newer)?;
@@ -160,11 +162,11 @@ async fn an_empty_data_directory_takes_the_place_of_a_lost_one() -> Result<()> {
     repaired(&cluster, 2).await?;
     placement::equal_replicas(&cluster, &[0, 1, 2]).await?;
 
-    // What was lost is not let in again, and the new one is a member like any other.
+    // The lost directory cannot rejoin, and the new one is a regular member.
     cluster.terminate(2).await?;
     cluster.set_data_dir(2, &lost);
     let text = cluster.refused(2).await?;
-    // What the others' member list says, or who was asked: whichever comes first.
+    // The error comes from the member list or from a contacted node, whichever is first.
     let reasons = [
         format!("the cluster has replaced this data directory of node {id}"),
         "of another generation".into(),
@@ -240,7 +242,7 @@ async fn after_two_lost_disks_the_last_node_says_so_and_gives_what_it_has() -> R
     cluster.finish().await
 }
 
-/// Stores a group of rules, an Alertmanager configuration and a dashboard.
+/// Stores a rule group, an Alertmanager configuration and a dashboard.
 async fn store_texts(endpoint: &Endpoint) -> Result<()> {
     let config = "alertmanager_config: |\n  route: {receiver: nobody}\n  receivers: [{name: nobody}]\n";
     for (path, text) in [

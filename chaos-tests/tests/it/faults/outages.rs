@@ -1,4 +1,4 @@
-//! What is left to see, and what is said about it, when nodes are gone or cannot reach each other.
+//! Tests query results and warnings while nodes are down or partitioned.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ async fn write(cluster: &Cluster, index: usize, time_ms: i64) -> Result<()> {
     Ok(())
 }
 
-/// With two of three nodes dead, the third one shows what it has, and says that it may be less than all.
+/// With two of three nodes down, the third returns its data with a warning that the result may be incomplete.
 #[tokio::test]
 async fn one_replica_is_enough_to_see() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
@@ -51,7 +51,8 @@ async fn one_replica_is_enough_to_see() -> Result<()> {
     cluster.finish().await
 }
 
-/// Two nodes that cannot reach each other, while the third one reaches both: queries stay fast, and the operator is told.
+/// Two nodes cannot reach each other, while the third reaches both. Queries stay fast, and the operator is
+/// warned.
 #[test]
 fn two_nodes_that_do_not_reach_each_other() -> Result<()> {
     in_private_network(async |network| {
@@ -92,7 +93,7 @@ fn two_nodes_that_do_not_reach_each_other() -> Result<()> {
     })
 }
 
-/// A node that is cut off says so, and has what it missed soon after it is back.
+/// An isolated node reports its state, and catches up soon after the partition heals.
 #[test]
 fn a_node_that_was_cut_off_catches_up_by_itself() -> Result<()> {
     in_private_network(async |network| {
@@ -109,7 +110,8 @@ fn a_node_that_was_cut_off_catches_up_by_itself() -> Result<()> {
             Ok(Some(()))
         })
         .await?;
-        // Until then the write would wait in the connection to that node, and arrive when the network heals.
+        // Until then, the write would be buffered in the connection to that node, and arrive when the network
+        // heals.
         eventually("the others consider the node down", LIMIT, async || {
             let metrics = cluster.endpoint(0, TENANT).get("/metrics", &[]).await?.text;
             Ok(metrics.contains("saturn_ring_members{state=\"down\"} 1").then_some(()))
@@ -129,7 +131,7 @@ fn a_node_that_was_cut_off_catches_up_by_itself() -> Result<()> {
             Ok(Some(()))
         })
         .await?;
-        // Nobody else is left to ask.
+        // Isolate the node again, so that it can only serve its own data.
         network.isolate(2, 3)?;
         let answer = alone.query("count(m)", now + 1000).await?;
         ensure!(answer.single()? == SERIES.to_string(), "{answer:?}");
@@ -140,7 +142,7 @@ fn a_node_that_was_cut_off_catches_up_by_itself() -> Result<()> {
     })
 }
 
-/// The address of a node is its own, and rules tell nodes apart by it.
+/// Each node has its own address, by which the firewall rules distinguish nodes.
 #[test]
 fn packets_are_dropped_one_way() -> Result<()> {
     in_private_network(async |network| {
@@ -163,7 +165,8 @@ fn packets_are_dropped_one_way() -> Result<()> {
 mod timing {
     use super::*;
 
-    /// The last part of an answer between nodes once waited for the network to acknowledge the one before: 40 ms a query.
+    /// Guards against a delay of 40 ms per query, caused by the last part of a response between nodes waiting
+    /// for the TCP acknowledgement of the previous part.
     #[tokio::test]
     async fn a_small_query_is_fast() -> Result<()> {
         let cluster = Cluster::start(3).await?;

@@ -1,5 +1,5 @@
-//! Clients that take more than they should: the node refuses them, lives, and serves the others. A short form of
-//! `make overload`, and what a cluster does when all of its nodes have too much to do.
+//! Tests overload: a node rejects abusive clients, survives and serves the other clients. Includes a short
+//! version of `make overload`, and a cluster in which all nodes are overloaded.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use saturn_chaos_tests::{Cluster, Endpoint, Signal, Tolerance, now_ms};
 
 const MIB: u64 = 1 << 20;
 
-/// Sends until a span of time is over, and counts the requests that are accepted within it.
+/// Sends requests until `counted` ends, and returns how many were accepted within it.
 async fn send(counted: Range<Instant>, endpoint: Endpoint, sender: usize) -> Result<usize> {
     let mut accepted = 0;
     while Instant::now() < counted.end {
@@ -27,7 +27,7 @@ async fn send(counted: Range<Instant>, endpoint: Endpoint, sender: usize) -> Res
     Ok(accepted)
 }
 
-/// Whoever checks the tenant of one source, as a proxy may do with the path, can rely on it.
+/// A proxy that checks the tenant in only one place, such as the path, can rely on that check.
 #[tokio::test]
 async fn two_names_of_a_tenant_are_refused() -> Result<()> {
     let cluster = Cluster::start(1).await?;
@@ -39,12 +39,13 @@ async fn two_names_of_a_tenant_are_refused() -> Result<()> {
     cluster.finish().await
 }
 
-/// A question is small: a body that is not is refused before it is in memory.
+/// Read requests are small, so a large body is rejected before it is buffered.
 #[tokio::test]
 async fn remote_read_takes_no_large_body() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "reader");
-    // So large that the client still sends when the answer comes: it must see that answer, and no broken connection.
+    // The body is so large that the client is still sending when the response arrives. The client must see
+    // that response, not a broken connection.
     let request = endpoint.request("POST", "/api/v1/read")?.body(vec![0_u8; 32 << 20]);
     let reply = endpoint.send(request).await?;
     ensure!(reply.status == 413, "{reply:?}");
@@ -71,16 +72,17 @@ mod timing {
         victim.finish().await
     }
 
-    /// One sender at each node, each as fast as it can. One node stands still for most of the time, and gets all that the others
-    /// take: its own sender must get its share all the same.
+    /// One client writes to each node as fast as it can. One node is paused most of the time, and also
+    /// replicates everything that the others accept. Its own client must still get its share.
     ///
-    /// Each stop is longer than the 200 ms after which a node asks the others to wait. With shorter ones it asks only if it falls
-    /// behind, and that depends on the machine.
+    /// Each pause is longer than the 200 ms after which a node applies backpressure to the others. With
+    /// shorter pauses it does so only if it falls behind, which depends on the machine.
     #[tokio::test]
     async fn the_slowest_node_is_not_starved() -> Result<()> {
         let mut cluster = Cluster::start(3).await?;
         cluster.tolerate(Tolerance::Warnings);
-        // Until the others have heard of it, they are ahead.
+        // Skip the first seconds, in which the other nodes are ahead because they have not seen the
+        // backpressure yet.
         let [begin, end] = [10, 20].map(|seconds| Instant::now() + Duration::from_secs(seconds));
         let senders =
             [0, 1, 2].map(|index| tokio::spawn(send(begin..end, cluster.endpoint(index, "senders"), index)));

@@ -1,4 +1,4 @@
-//! Replicas that missed writes get them, however late these were.
+//! Tests that repair copies missed writes to replicas, however old the samples are.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use saturn_model::{Fingerprint, Labels, TenantId};
 
 const TENANT: &str = "late";
 const LIMIT: Duration = Duration::from_secs(60);
-/// Long enough for a window to be over.
+/// An age at which a sample's window has ended.
 const LONG_AGO_MS: i64 = 3 * 86_400_000;
 const SERIES: u32 = 20;
 
@@ -32,7 +32,7 @@ async fn shards_with_samples(cluster: &Cluster) -> Result<u64> {
     Ok(shards.len() as u64)
 }
 
-/// The windows that are written down, in all shards, as all nodes know it.
+/// Returns the number of sealed windows in all shards, on which all nodes must agree.
 async fn sealed(cluster: &Cluster) -> Result<u64> {
     let mut known = Vec::new();
     for index in 0..cluster.size() {
@@ -50,7 +50,7 @@ async fn late_samples_reach_all_replicas_although_their_window_was_written_down(
     let time = now_ms() - LONG_AGO_MS;
     write(&cluster.endpoint(0, TENANT), time, 1.0).await?;
     placement::equal_replicas(&cluster, &[0, 1, 2]).await?;
-    // Only its leader writes a shard's window down, and a new cluster does not have all of its leaders at once.
+    // Only a shard's leader seals its windows, and a new cluster does not elect all leaders at once.
     let before = shards_with_samples(&cluster).await?;
     eventually("the window is written down in all shards", LIMIT, async || {
         for index in 0..3 {
@@ -72,7 +72,8 @@ async fn late_samples_reach_all_replicas_although_their_window_was_written_down(
     })
     .await?;
     placement::equal_replicas(&cluster, &[0, 1, 2]).await?;
-    // Written down anew, not once more. Groups that have just got their third member back may need a moment.
+    // The window is sealed again in place, not added a second time. Raft groups that have just regained their
+    // third member may need a moment.
     eventually("all is compared once more", LIMIT, async || {
         for index in 0..3 {
             cluster.saturnctl(index, &["repair"])?;

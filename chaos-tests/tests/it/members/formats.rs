@@ -1,4 +1,5 @@
-//! Single-node data directories of the first metadata levels. `compatibility/stored_data.rs` has the fixtures of later formats.
+//! Opens single-node data directories of the first metadata versions. `compatibility/stored_data.rs` has the
+//! fixtures of later formats.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually};
 
-/// When the sample was taken that is in there.
+/// Timestamp of the sample in the fixtures.
 const TAKEN_MS: i64 = 1_797_500_000_000;
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -26,7 +27,7 @@ async fn a_data_directory_of_level_2_is_opened_and_goes_on_at_the_latest() -> Re
     open("level-2.tar.gz").await
 }
 
-/// The node had stored two series, had one of them deleted, and had rebalancing paused.
+/// Opens a fixture whose node had stored two series, deleted one of them, and paused rebalancing.
 async fn open(archive: &str) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let archive = Path::new("testdata/data-directories").join(archive);
@@ -41,7 +42,7 @@ async fn open(archive: &str) -> Result<()> {
         ..ClusterOptions::default()
     };
     let mut cluster = Cluster::start_with(options).await?;
-    // The clock has jumped since.
+    // The node warns that its clock has jumped since the fixture was made.
     cluster.tolerate(Tolerance::Warnings);
     for _ in 0..2 {
         let endpoint = cluster.endpoint(0, "demo");

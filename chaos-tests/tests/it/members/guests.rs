@@ -1,5 +1,5 @@
-//! Who does not belong to a cluster changes nothing in it: what they send is dropped, counted and explained once.
-//! And the secret by which members know each other is rotated while they work.
+//! Tests the cluster secret. Packets from non-members are dropped, counted and logged once, and the secret
+//! can be rotated under load.
 
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt as _;
@@ -23,7 +23,7 @@ use uuid::Uuid;
 const SECRET: &str = "the secret of this cluster";
 const OTHER_SECRET: &str = "the secret of another one";
 const LIMIT: Duration = Duration::from_secs(60);
-/// A node defends its name from then on, in milliseconds after its start.
+/// Time after its start from which a node defends its name against duplicates, in milliseconds.
 const SETTLED_MS: i64 = 10_000;
 
 /// A cluster whose secrets are in a file.
@@ -55,7 +55,7 @@ fn gossip_address(cluster: &Cluster, index: usize) -> Result<String> {
     Ok(arg.context("nodes listen to gossip")?.to_owned())
 }
 
-/// A hello as a node of another cluster, or with another secret, would send it.
+/// Builds the hello packet of a node from another cluster, or with another secret.
 fn hello(secret: &str, cluster: u128) -> Result<Vec<u8>> {
     let address = "127.0.0.1:9".parse()?;
     let me = Member {
@@ -92,7 +92,7 @@ async fn dropped(cluster: &Cluster, index: usize, reason: &str) -> Result<u64> {
     Ok(count.with_context(|| format!("no counter for {reason}"))?.parse()?)
 }
 
-/// The members as a node sees them: id, state, generation and gossip address.
+/// Returns the members as a node sees them: id, state, generation and gossip address.
 async fn members(cluster: &Cluster, index: usize) -> Result<Vec<[String; 4]>> {
     let reply = Endpoint::plain(&cluster.url(index)).get("/api/v1/status/ring", &[]).await?;
     let report: Value = serde_json::from_str(&reply.text)?;
@@ -138,7 +138,8 @@ async fn packets_of_strangers_change_nothing_and_are_explained_once() -> Result<
     ];
     for (reason, packet, words) in &cases {
         let count = dropped(&cluster, 0, reason).await?;
-        // The second one of a kind is only counted; that of a foreign cluster is a replay.
+        // The second packet of a kind is only counted. For a foreign cluster, a second packet would count as
+        // a replay.
         let times = if *reason == "foreign_cluster" { 1 } else { 2 };
         for _ in 0..times {
             socket.send_to(packet, &to)?;
@@ -155,7 +156,8 @@ async fn packets_of_strangers_change_nothing_and_are_explained_once() -> Result<
     cluster.finish().await
 }
 
-/// A process beside the cluster, with arguments of `index` but for its addresses, data folder, and what is given.
+/// Starts an extra process with the arguments of node `index`, except for its addresses, its data directory
+/// and `other`.
 fn spawn_beside(cluster: &Cluster, index: usize, data_dir: &Path, other: &[&str]) -> Result<Process> {
     let ports = free_ports(3);
     let own = [
@@ -205,7 +207,7 @@ async fn settled(cluster: &Cluster, index: usize) -> Result<()> {
         Ok(since.parse::<jiff::Timestamp>()?.as_millisecond())
     };
     eventually("it is settled", LIMIT, async || {
-        // Half a second more, as the time is rounded to seconds.
+        // Wait half a second longer, because the time is rounded to seconds.
         let age = saturn_chaos_tests::now_ms() - since().await?;
         Ok((age > SETTLED_MS + 1500).then_some(()))
     })
@@ -235,7 +237,7 @@ async fn a_copy_of_a_data_folder_and_a_lost_one_are_refused_while_the_node_lives
     ensure!(lines_with(&log, &["another process uses this"]).len() == 1, "{log}");
     ensure!(dropped(&cluster, 2, "name_conflict").await? > 0, "counted");
 
-    // The same id with a new folder: the disk was lost, and it has another generation.
+    // The same id with a new directory simulates a lost disk, and has another generation.
     let lost = cluster.folder().join("lost");
     let mut guest = spawn_beside(&cluster, 2, &lost, &[])?;
     let status = guest.wait_end(LIMIT).await?;
@@ -246,7 +248,7 @@ async fn a_copy_of_a_data_folder_and_a_lost_one_are_refused_while_the_node_lives
     cluster.finish().await
 }
 
-/// With a secret, what deletes samples or reads a whole disk is for those who know it.
+/// If a secret is set, endpoints that delete samples or read a whole disk require it.
 #[tokio::test]
 async fn admin_endpoints_ask_for_the_secret() -> Result<()> {
     let Guarded { mut cluster, folder: _folder, .. } = guarded().await?;
@@ -294,7 +296,7 @@ async fn a_secret_is_rotated_under_load() -> Result<()> {
         ensure!(dropped(&cluster, index, "unknown_key").await? == 0, "nobody was ever left without a key");
     }
     writer.stop().await?.check(&cluster.endpoint(1, "rotation")).await?;
-    // A file that is of no use changes nothing, and is complained of; the old secret is that of a stranger now.
+    // An invalid secret file is logged and changes nothing. The old secret is no longer accepted.
     cluster.tolerate(Tolerance::Warnings);
     write_secrets(&file, &["short"])?;
     cluster.process(0)?.signal(Signal::Hangup)?;

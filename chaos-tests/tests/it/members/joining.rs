@@ -1,4 +1,4 @@
-//! Nodes that see each other form one cluster, whatever the order of lists, addresses and starts.
+//! Tests that nodes form a single cluster, whatever the order of join lists, addresses and starts.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -11,10 +11,10 @@ use saturn_chaos_tests::{
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// How long the name server says nothing.
+/// How long the name server does not respond.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// A small generator: the same seed gives the same order.
+/// Small seeded random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -30,7 +30,7 @@ impl Dice {
     }
 }
 
-/// All nodes belong to the same cluster, and each sees all others.
+/// Checks that all nodes belong to the same cluster, and that each sees all others.
 async fn is_one(cluster: &Cluster) -> Result<String> {
     let mut clusters = BTreeSet::new();
     for index in 0..cluster.size() {
@@ -48,7 +48,7 @@ fn addresses(order: &[usize]) -> Vec<Ipv4Addr> {
     order.iter().map(|index| PrivateNetwork::address(*index)).collect()
 }
 
-/// Six nodes behind one name, whose addresses come in any order, and which start in any order.
+/// Forms a cluster of six nodes behind one DNS name, with addresses and starts in random order.
 fn form_one_cluster(seeds: Range<u64>) -> Result<()> {
     in_private_network(async |network| {
         let folder = tempfile::tempdir()?;
@@ -58,7 +58,7 @@ fn form_one_cluster(seeds: Range<u64>) -> Result<()> {
             let join = Some("saturn.test:7946".to_owned());
             let options = ClusterOptions { nodes: 6, own_addresses: true, join, ..ClusterOptions::default() };
             let mut cluster = Cluster::new(options)?;
-            // In some orders the name leads only to those that have started, as in Kubernetes.
+            // For some seeds, the name resolves only to nodes that have started, as in Kubernetes.
             let is_growing = seed % 2 == 1;
             let order = dice.shuffled(6);
             for (started, index) in order.iter().enumerate() {
@@ -100,7 +100,7 @@ fn nodes_behind_one_name_form_one_cluster_4() -> Result<()> {
     form_one_cluster(15..20)
 }
 
-/// All nodes come back with new addresses while the name service is silent: they find each other once it answers.
+/// All nodes restart with new addresses while DNS is down. They find each other once it responds.
 #[test]
 fn new_addresses_and_a_silent_name_server() -> Result<()> {
     in_private_network(async |network| {
@@ -127,7 +127,7 @@ fn new_addresses_and_a_silent_name_server() -> Result<()> {
     })
 }
 
-/// Join lists that begin differently, and one that names a single node.
+/// The join lists begin with different nodes, and one list names only a single node.
 #[tokio::test]
 async fn the_order_of_join_lists_does_not_matter() -> Result<()> {
     let mut cluster = Cluster::new(ClusterOptions { nodes: 3, ..ClusterOptions::default() })?;

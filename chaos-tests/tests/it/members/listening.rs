@@ -1,4 +1,4 @@
-//! Nodes that listen on all addresses of their host, and how one ends whose clients must go elsewhere first.
+//! Tests nodes that listen on all interfaces, and the graceful shutdown that first directs clients elsewhere.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
@@ -16,7 +16,7 @@ async fn nodes_that_listen_everywhere_find_each_other_by_name() -> Result<()> {
     let extra_args = vec!["--http.allow-anonymous".to_owned()];
     let options = ClusterOptions { nodes: 3, with_secret: true, extra_args, ..ClusterOptions::default() };
     let mut cluster = Cluster::new(options)?;
-    // The log reminds of strangers who may come in.
+    // The nodes log a warning that unauthenticated clients are allowed.
     cluster.tolerate(Tolerance::Warnings);
     let join = cluster.join_list().replace("127.0.0.1", "localhost");
     for (index, gossip) in join.split(',').enumerate() {
@@ -39,7 +39,7 @@ async fn nodes_that_listen_everywhere_find_each_other_by_name() -> Result<()> {
     cluster.finish().await
 }
 
-/// What the node has told its service manager.
+/// Receives the node's next notification to its service manager.
 fn told(socket: &UnixDatagram) -> Result<String> {
     let mut text = [0; 1000];
     let length = socket.recv(&mut text)?;

@@ -1,8 +1,8 @@
-//! Those who take part in a move of shards die at its named steps (`saturn_ring::steps`) and come back: the moves end by
-//! themselves, and no client notices.
+//! Kills and restarts the participants of a shard move at each failpoint (`saturn_ring::failpoints`). The
+//! moves must finish automatically, and no client may notice.
 //!
-//! Four nodes in three zones: all that one of the two in the first zone holds moves to the other, and back, again and
-//! again. A node whose part a step is was started so that it dies there.
+//! The cluster has four nodes in three zones. All shards move back and forth between the two nodes of the
+//! first zone. The node that will reach a failpoint is started with that failpoint armed.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -19,38 +19,38 @@ use saturn_ring::steps::{Participant, STEPS};
 const TENANT: &str = "steps";
 const SHARDS: usize = 4;
 const ALL: [usize; 4] = [0, 1, 2, 3];
-/// The nodes of the second and third zone, which are in all groups.
+/// The nodes of the second and third zone, which are in all Raft groups.
 const STEADY: [usize; 2] = [1, 2];
 const LIMIT: Duration = Duration::from_secs(60);
 
 // The binaries are built together with this test, and so with its features.
 const _: () = assert!(fail::has_failpoints());
 
-/// A cluster whose shards move to and fro under load.
+/// A cluster whose shards move back and forth under load.
 struct Trial {
     cluster: Cluster,
     writer: Writer,
     reader: Reader,
-    /// The node of the first zone that holds its shards.
+    /// The node of the first zone that currently holds the zone's shards.
     from: usize,
-    /// The other one.
+    /// The other node of the first zone.
     to: usize,
 }
 
-/// A node that will die.
+/// A node with an armed failpoint.
 #[derive(Clone, Copy, Debug)]
 struct Doomed {
     index: usize,
     step: &'static str,
-    /// When it comes back after that. At once is before the others miss it.
+    /// Delay before the node is restarted. With zero, it is back before the others detect its failure.
     back_after: Duration,
 }
 
-/// Which of those who are to die must do so.
+/// Which of the armed nodes must die.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Deaths {
     All,
-    /// Those that come to their steps before all is moved.
+    /// Only the nodes that reach their failpoints before all shards have moved.
     Some,
 }
 
@@ -75,7 +75,7 @@ impl Trial {
         Ok(Self { cluster, writer, reader, from: 0, to: 3 })
     }
 
-    /// Starts the node anew whose part in the next move the step is.
+    /// Restarts the node that will be `participant` in the next move, with the failpoint armed.
     async fn doom(&mut self, step: &'static str, participant: Participant) -> Result<Doomed> {
         let index = match participant {
             Participant::Target => self.restart_to_die(self.to, step).await?,
@@ -92,21 +92,21 @@ impl Trial {
         Ok(index)
     }
 
-    /// A leader that comes back before it is missed leads again.
+    /// Arms a Raft group leader. A leader that restarts before its failure is detected becomes leader again.
     async fn doom_group_leader(&mut self, step: &str) -> Result<usize> {
         let deadline = Instant::now() + LIMIT;
         while Instant::now() < deadline {
             let leaders = eventually("all groups have leaders", LIMIT, async || {
                 let leaders = shard_leaders(&self.cluster, STEADY[0]).await?;
                 ensure!(leaders.len() == SHARDS, "{leaders:?}");
-                // A node whose shards moved away leads for a moment longer, and is in no group after that.
+                // A node whose shards have moved away leads briefly, and is in no group after that.
                 ensure!(!leaders.contains(&self.to), "{leaders:?}");
                 Ok(Some(leaders))
             });
             let leader = leaders.await?[0];
             self.restart_to_die(leader, step).await?;
             let leads = eventually("it knows who leads", LIMIT, async || {
-                // It may be dead already: voters change a moment after a move.
+                // The node may already be dead, because voters change shortly after a move.
                 let Ok(leaders) = shard_leaders(&self.cluster, leader).await else { return Ok(Some(true)) };
                 Ok((leaders.len() == SHARDS).then(|| leaders.contains(&leader)))
             });
@@ -119,7 +119,8 @@ impl Trial {
         bail!("no node leads a group that led it before it was started anew")
     }
 
-    /// As above. A leader that is to be drained would not see the moves through, as it leaves the metadata voters.
+    /// Arms the rebalancer, like `arm_group_leader`. A leader that is about to be drained would not finish
+    /// the moves, because it leaves the metadata voters.
     async fn doom_rebalancer(&mut self, step: &str) -> Result<usize> {
         let deadline = Instant::now() + LIMIT;
         while Instant::now() < deadline {
@@ -152,7 +153,8 @@ impl Trial {
         bail!("no node leads the member list that led it before it was started anew")
     }
 
-    /// Moves all shards of one node to another, and starts again who dies on the way. Returns how many died.
+    /// Moves all shards of one node to the other, and restarts the nodes that die meanwhile. Returns how many
+    /// died.
     async fn move_all(&mut self, doomed: &[Doomed], deaths: Deaths) -> Result<usize> {
         let is_doomed = |index: &usize| doomed.iter().any(|doomed| doomed.index == *index);
         let ask = STEADY.into_iter().chain(ALL).find(|index| !is_doomed(index)).context("all are to die")?;
@@ -192,7 +194,8 @@ impl Trial {
             self.cluster.spawn(one.index)?;
         }
         self.cluster.wait_ready().await?;
-        // Else the next move may undo the change of the metadata voters before it began, and nobody passes its steps.
+        // Otherwise the next move may undo the change of the metadata voters before it begins, and no node
+        // reaches its failpoints.
         let wanted = BTreeSet::from([STEADY[0], STEADY[1], self.to]);
         eventually("the metadata voters follow", LIMIT, async || {
             let metadata_voters = metadata_voters(&self.cluster, STEADY[0]).await?;
@@ -204,7 +207,7 @@ impl Trial {
         Ok(doomed.len() - alive.len())
     }
 
-    /// Checks what clients and replicas have in the end.
+    /// Checks the clients' results and the replicas' final contents.
     async fn finish(self) -> Result<()> {
         let Self { cluster, writer, reader, .. } = self;
         writer.wait_acked(400, LIMIT).await?;
@@ -216,7 +219,7 @@ impl Trial {
         for index in ALL {
             history.check(&cluster.endpoint(index, TENANT)).await?;
         }
-        // What single replicas missed meanwhile, they have after each has asked the others.
+        // Replicas get the samples that they missed once each has run a repair.
         for index in ALL {
             cluster.saturnctl(index, &["repair"])?;
         }
@@ -225,7 +228,7 @@ impl Trial {
     }
 }
 
-/// Kills a participant at each of its steps, one move for each.
+/// Kills a participant at each of its failpoints, with one move per failpoint.
 async fn dies_at_each_step(participant: Participant) -> Result<()> {
     let mut trial = Trial::start().await?;
     for (step, _) in STEPS.iter().filter(|(_, whose)| *whose == participant) {
@@ -255,11 +258,11 @@ async fn a_rebalancer_that_dies_only_delays_a_move() -> Result<()> {
     dies_at_each_step(Participant::Rebalancer).await
 }
 
-/// Numbers that are the same each time.
+/// Seeded random number generator.
 struct Draws(u64);
 
 impl Draws {
-    /// One of these.
+    /// Picks a random element.
     fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         of[(self.0 >> 33) as usize % of.len()]
@@ -270,8 +273,8 @@ fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().expect("a whole number"))
 }
 
-/// `SATURN_ROUNDS` sets of moves, of which each loses several of its participants for some seconds: which and where
-/// follows from `SATURN_SEED`.
+/// Runs `SATURN_ROUNDS` sets of moves. In each set several participants die for some seconds. `SATURN_SEED`
+/// determines the participants and the failpoints.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn several_who_die_in_the_same_moves_delay_them_and_no_more() -> Result<()> {
     let (rounds, mut draws) = (setting("SATURN_ROUNDS", 4), Draws(setting("SATURN_SEED", 1)));
@@ -288,7 +291,7 @@ async fn several_who_die_in_the_same_moves_delay_them_and_no_more() -> Result<()
             let seconds = draws.pick(&[0, 0, 1, 4, 8]);
             if participant != left_out {
                 let one = trial.doom(step, participant).await.with_context(|| format!("{round}: {step}"))?;
-                // Who leads more than one group dies at the step of the last.
+                // A node that is armed more than once dies at the last failpoint.
                 doomed.retain(|earlier| earlier.index != one.index);
                 doomed.push(Doomed { back_after: Duration::from_secs(seconds), ..one });
             }

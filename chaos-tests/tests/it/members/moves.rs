@@ -1,7 +1,8 @@
-//! Shards move under load: nodes join, are drained, die, are replaced, and are killed in the middle of moves.
+//! Tests shard moves under load, while nodes join, are drained, die, are replaced, and are killed during
+//! moves.
 //!
-//! All the time one writer writes, with the retries that senders make, and one reader asks for the sum of everything:
-//! an answer that calls itself complete must not lack what was acknowledged before the question.
+//! One writer writes continuously with normal client retries, and one reader queries the sum of all series. A
+//! result without warnings must include every sample that was acknowledged before the query.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +17,7 @@ const TENANT: &str = "moves";
 const SHARDS: usize = 24;
 const ZONES: usize = 3;
 const ACK_LIMIT: Duration = Duration::from_secs(60);
-/// How far a node's shards may be from its share: 15 %, or one shard.
+/// Maximum deviation of a node's shard count from its fair share: 15%, or one shard.
 const BALANCE: f64 = 0.15;
 
 fn check_balance(owned: &BTreeMap<String, usize>, per_zone: &[&[&str]]) -> Result<()> {
@@ -51,7 +52,7 @@ async fn nodes_join_drain_die_and_are_replaced_under_load() -> Result<()> {
     let reader = Reader::start(steady, writer.counter());
     writer.wait_acked(2000, ACK_LIMIT).await?;
 
-    // Two join: one in the zone that has a single node, one beside two others.
+    // Two nodes join: one in the zone that has a single node, and one in a zone that has two.
     let (sixth, seventh) = (cluster.add("zone-3"), cluster.add("zone-1"));
     for index in [sixth, seventh] {
         cluster.restart(index).await.context("a joining node becomes ready")?;
@@ -60,14 +61,14 @@ async fn nodes_join_drain_die_and_are_replaced_under_load() -> Result<()> {
     let owned = settled(&cluster, 0, &[0, 1, 2, 3, 4, 5, 6]).await.context("two joined")?;
     check_balance(&owned, &[&["node-1", "node-4", "node-7"], &["node-2", "node-5"], &["node-3", "node-6"]])?;
 
-    // One is drained, killed in the middle of that, and comes back.
+    // One node is drained, killed during the drain, and restarted.
     cluster.saturnctl(2, &["ring", "drain", "node-4", "--yes"])?;
     cluster.kill9(3)?;
     writer.wait_acked(400, ACK_LIMIT).await.context("writes go on while the drained node is down")?;
     cluster.restart(3).await?;
     settled(&cluster, 0, &[0, 1, 2, 4, 5, 6]).await.context("one is drained")?;
 
-    // One dies for good and is replaced by a new one, which is killed while it fetches.
+    // One node dies permanently. Its replacement is killed while it fetches shards.
     cluster.kill9(4)?;
     let eighth = cluster.add("zone-2");
     cluster.restart(eighth).await?;
@@ -92,12 +93,12 @@ async fn nodes_join_drain_die_and_are_replaced_under_load() -> Result<()> {
     for index in [0, 1, 2, 5, 6, 7] {
         history.check(&cluster.endpoint(index, TENANT)).await?;
     }
-    // What single replicas missed meanwhile, they have after each has asked the others.
+    // Replicas get the samples that they missed once each has run a repair.
     for index in [0, 1, 2, 5, 6, 7] {
         cluster.saturnctl(index, &["repair"])?;
     }
     equal_replicas(&cluster, &[0, 1, 2, 5, 6, 7]).await?;
-    // Nobody misses who was forgotten.
+    // A forgotten node is no longer reported as missing.
     let doctor = cluster.saturnctl(1, &["doctor"])?;
     ensure!(!doctor.contains("node-5"), "{doctor}");
     cluster.finish().await

@@ -1,4 +1,5 @@
-//! `ring recover`: the survivors form a new cluster after a majority of the disks is lost.
+//! Tests `ring recover`, with which the surviving nodes form a new cluster after a majority of the disks is
+//! lost.
 
 use std::time::Duration;
 
@@ -77,7 +78,7 @@ async fn the_last_node_keeps_samples_rules_silences_tenants_and_keys() -> Result
     ensure!(format!("{refused:#}").contains("needs no recovery"), "{refused:#}");
     equal_replicas(&cluster, &[0, 1, 2]).await?;
 
-    // One host is gone. The other one is back with an empty disk, as a pod with a new volume.
+    // One host is gone. The other is back with an empty disk, like a pod with a new volume.
     for index in [1, 2] {
         cluster.kill9(index)?;
         let empty = cluster.folder().join(format!("empty-{index}"));
@@ -100,7 +101,7 @@ async fn the_last_node_keeps_samples_rules_silences_tenants_and_keys() -> Result
     settled(&cluster, 0, &[0, 1, 2]).await?;
     delete(&cluster, "later{n=\"0\"}").await?;
     equal_replicas(&cluster, &[0, 1, 2]).await?;
-    // The new nodes must have everything, too. The list of keys is complete only while all nodes are up.
+    // The new nodes must have all data, too. The list of API keys is complete only while all nodes are up.
     ensure!(cluster.saturnctl(1, &["key", "ls"])?.contains("sender"));
     cluster.kill9(0)?;
     for (name, expected) in [("orders", SERIES), ("later", SERIES - 1), ("secret", 0)] {
@@ -128,7 +129,8 @@ async fn two_survivors_of_four_keep_what_either_of_them_has() -> Result<()> {
     let at_ms = now_ms();
     write(&cluster, 0, "before", at_ms).await?;
     equal_replicas(&cluster, &[0, 1, 2, 3]).await?;
-    // Each shard is on three of the four nodes. Those that node-1 shares with node-2 get samples that only node-2 keeps.
+    // Each shard is on three of the four nodes. The shards that node-1 shares with node-2 get samples that
+    // survive only on node-2.
     cluster.kill9(0)?;
     write(&cluster, 1, "missed", at_ms).await?;
     let on_second = async |n: usize| {
@@ -145,7 +147,7 @@ async fn two_survivors_of_four_keep_what_either_of_them_has() -> Result<()> {
     ensure!(!kept.is_empty(), "node-2 holds none of the series");
     cluster.kill9(2)?;
     cluster.kill9(3)?;
-    // Without a majority it does not become ready.
+    // Without a quorum, the node does not become ready.
     cluster.spawn(0)?;
     plan_without(&cluster, "node-3, node-4").await?;
     cluster.saturnctl(0, &["ring", "recover", "--yes"])?;

@@ -1,4 +1,4 @@
-//! A node that should not start does not: it ends soon, with an error that says what to change.
+//! Tests that a misconfigured node exits promptly, with an error that says what to change.
 
 use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::{Cluster, ClusterOptions, Process, SaturnBinaries, Tolerance, free_ports};
 
-/// How long a node may take to refuse.
+/// Timeout for the node to exit.
 const REFUSAL_LIMIT: Duration = Duration::from_secs(30);
 
-/// Runs the server with these arguments; it must end with an error. Returns what it said.
+/// Runs the server with these arguments, expects it to fail, and returns its output.
 async fn refused(folder: &Path, args: &[String]) -> Result<String> {
     let mut command = Command::new(SaturnBinaries::locate().saturn);
     let mut process =
@@ -30,7 +30,7 @@ fn expect_words(text: &str, words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Arguments of a node of its own, on free ports.
+/// Returns the arguments of a standalone node on free ports.
 fn node_args(data_dir: &Path) -> Vec<String> {
     let ports = free_ports(3);
     vec![
@@ -42,7 +42,7 @@ fn node_args(data_dir: &Path) -> Vec<String> {
     ]
 }
 
-/// The same arguments with one replaced.
+/// Returns the arguments with one flag replaced.
 fn with_arg(args: &[String], flag: &str, value: &str) -> Vec<String> {
     let prefix = format!("{flag}=");
     args.iter().filter(|arg| !arg.starts_with(&prefix)).cloned().chain([format!("{prefix}{value}")]).collect()

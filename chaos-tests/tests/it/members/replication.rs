@@ -1,4 +1,4 @@
-//! A cluster that began as one node gets three replicas of everything under load, and goes back to one.
+//! Grows a single node into a cluster with three replicas under load, and shrinks it back.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ async fn a_node_alone_becomes_a_cluster_of_three_replicas_and_back() -> Result<(
     early.wait_acked(200, ACK_LIMIT).await?;
     let early = early.stop().await?;
 
-    // Any node may be lost now, the first one too.
+    // The cluster now tolerates the loss of any node, including the first.
     cluster.kill9(0)?;
     let late = Writer::start(options(2, all[1..].to_vec()));
     late.wait_acked(300, ACK_LIMIT).await.context("writes go on without the first node")?;

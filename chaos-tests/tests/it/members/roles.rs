@@ -1,4 +1,4 @@
-//! Nodes that store nothing take writes and answer queries.
+//! Tests frontend nodes, which accept writes and serve queries but store nothing.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use serde_json::Value;
 const FRONTEND: &str = "--roles=frontend";
 const TENANT: &str = "demo";
 
-/// Each node's standing and slots, by id.
+/// Returns each node's id, member status and number of replica slots.
 async fn members(cluster: &Cluster, node: usize) -> Result<Vec<(String, String, u64)>> {
     let report = Endpoint::plain(&cluster.url(node)).data("/api/v1/status/ring", &[]).await?;
     let members = report["members"].as_array().context("members")?;
@@ -28,7 +28,7 @@ async fn write(cluster: &Cluster, node: usize, time: i64) -> Result<()> {
     Ok(())
 }
 
-/// The first node by id would form the cluster alone if it were a member.
+/// The frontend has the lowest id, so it would bootstrap the cluster alone if it were a member.
 #[tokio::test]
 async fn frontends_come_and_go_and_store_nothing() -> Result<()> {
     let mut cluster =
@@ -59,14 +59,14 @@ async fn frontends_come_and_go_and_store_nothing() -> Result<()> {
     }
     let joined = cluster.saturnctl(2, &["ring", "join", "node-1"]).map_err(|error| error.to_string());
     ensure!(joined.as_ref().is_err_and(|why| why.contains("runs as a frontend")), "{joined:?}");
-    // What is set is in force everywhere once the command returns, also where nobody votes on it.
+    // A setting is in effect on all nodes once the command returns, including nodes that do not vote.
     cluster.saturnctl(0, &["tenant", "set", "--tenant", TENANT, "retention=9d"])?;
     for node in 0..5 {
         let shown = cluster.saturnctl(node, &["tenant", "show", TENANT])?;
         let is_set = shown.lines().any(|line| line.starts_with("retention") && line.contains(" 9d "));
         ensure!(is_set, "node {node}: {shown}");
     }
-    // One that is gone is nobody's concern; another takes its place with nothing on its disk.
+    // A lost frontend causes no warning. Another one with an empty disk replaces it.
     cluster.terminate(second).await?;
     eventually("it is gone", Duration::from_secs(15), async || {
         let members = members(&cluster, 1).await?;

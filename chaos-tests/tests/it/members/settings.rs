@@ -1,4 +1,4 @@
-//! Nodes that are told different things about tenants; a node whose memory for series is used up; and settings that change.
+//! Tests node settings: conflicting tenant flags, the node's series limit, and configuration reloads.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ async fn write(
     endpoint.write(&range.map(series).collect::<Vec<_>>()).await
 }
 
-/// The cluster goes by one node's flags, and the others say that theirs are ignored: no answer lacks anything.
+/// The cluster uses one node's flags, and the other nodes report that theirs are ignored. All query results
+/// are complete.
 #[tokio::test]
 async fn nodes_that_are_told_different_things_do_the_same() -> Result<()> {
     let mut cluster = Cluster::new(ClusterOptions { nodes: 3, ..ClusterOptions::default() })?;
@@ -47,7 +48,8 @@ async fn nodes_that_are_told_different_things_do_the_same() -> Result<()> {
     cluster.finish().await
 }
 
-/// Beyond the limit, new series are refused for good, by name of the limit, and the others go on.
+/// Beyond the limit, new series are rejected with a non-retryable error that names the limit. Existing series
+/// are still accepted.
 #[tokio::test]
 async fn a_node_full_of_series_takes_no_new_ones() -> Result<()> {
     let extra_args = vec!["--storage.max-series=300".to_owned()];
@@ -73,7 +75,7 @@ async fn a_node_full_of_series_takes_no_new_ones() -> Result<()> {
     cluster.finish().await
 }
 
-/// What a node says of its settings as a metric.
+/// Whether the node's metric reports that the last configuration reload succeeded.
 async fn is_reloaded(cluster: &Cluster) -> Result<bool> {
     let text = Endpoint::plain(&cluster.url(0)).get("/metrics", &[]).await?.text;
     Ok(text.lines().any(|line| line == "saturn_node_config_last_reload_successful 1"))

@@ -1,4 +1,4 @@
-//! While a node replays its log, it says so, and answers nothing else.
+//! Tests that a node reports its progress during WAL replay, and serves no other requests.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
@@ -10,11 +10,11 @@ use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, Tolerance, Writer, WriterOptions, eventually};
 
 const TENANT: &str = "start";
-/// Of Linux, on both architectures that Saturn is built for.
+/// Linux's value on both architectures that Saturn is built for.
 const O_NONBLOCK: i32 = 0o4000;
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// The path of the log's next segment.
+/// Returns the path of the next WAL segment.
 fn next_segment(wal: &Path) -> Result<PathBuf> {
     let mut last = 0;
     for entry in std::fs::read_dir(wal)? {
@@ -39,7 +39,8 @@ async fn readiness_shows_how_far_the_replay_is() -> Result<()> {
     cluster.kill9(0)?;
     let history = writer.stop().await?;
 
-    // Whoever reads a pipe waits until somebody writes; an empty segment is what a power cut may leave.
+    // Reading a named pipe blocks until a writer opens it. The node then sees an empty segment, which a power
+    // cut may also leave.
     let pipe = next_segment(&cluster.nodes()[0].data_dir.join("storage").join("wal"))?;
     ensure!(Command::new("mkfifo").arg(&pipe).status()?.success(), "mkfifo {}", pipe.display());
     cluster.spawn(0)?;
@@ -59,9 +60,10 @@ async fn readiness_shows_how_far_the_replay_is() -> Result<()> {
     let written = cluster.endpoint(0, TENANT).write(&[]).await?;
     ensure!(written.status == 503, "{written:?}");
 
-    // The node looks at the pipe twice: at the header, and at the whole. Without a reader this open fails at once.
+    // The node opens the pipe twice: for the header, and for the whole segment. Without a reader, this open
+    // fails immediately.
     let writing = std::thread::spawn(move || {
-        // The node removes it, and may give its name to a segment.
+        // The node removes the pipe, and may reuse its name for a segment.
         while std::fs::metadata(&pipe).is_ok_and(|file| file.file_type().is_fifo()) {
             let _ = OpenOptions::new().write(true).custom_flags(O_NONBLOCK).open(&pipe);
             std::thread::sleep(Duration::from_millis(5));

@@ -1,4 +1,4 @@
-//! Settings of tenants that change while the tenant writes and asks.
+//! Tests changes to a tenant's settings while the tenant writes and queries.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use serde_json::Value;
 const TENANT: &str = "few";
 const SERIES: u32 = 200;
 const SHARDS: u16 = 32;
-/// A new value must be in force on all nodes within this time.
+/// A new value must be in effect on all nodes within this time.
 const IN_FORCE_WITHIN: Duration = Duration::from_secs(2);
 
-/// Writes a sample to each series in each round, and asks for all that was acknowledged.
+/// Writes one sample to each series per round, and queries all acknowledged samples.
 struct Load {
     endpoints: Vec<Endpoint>,
     first_ms: i64,
-    /// Rounds that are acknowledged.
+    /// Number of acknowledged rounds.
     acked: AtomicU32,
     asked: AtomicU32,
     is_over: AtomicBool,
@@ -52,7 +52,8 @@ impl Load {
         Ok(())
     }
 
-    /// Every answer of this node must be complete, and have all that was acknowledged before it was asked.
+    /// Queries a node repeatedly. Every result must be complete, and include all samples acknowledged before
+    /// the query.
     async fn ask(self: Arc<Self>, node: usize) -> Result<()> {
         while !self.is_over.load(Ordering::Relaxed) {
             let acked = self.acked.load(Ordering::Acquire);
@@ -68,7 +69,7 @@ impl Load {
     }
 }
 
-/// The shards that writes go to, and those that queries ask, as `saturnctl` prints them.
+/// Returns the tenant's write shards and read shards, as `saturnctl` prints them.
 fn shards(cluster: &Cluster, node: usize, tenant: &str) -> Result<(BTreeSet<u16>, BTreeSet<u16>)> {
     let report = cluster.saturnctl(node, &["tenant", "shards", tenant, "-o", "json"])?;
     let report: Value = serde_json::from_str(&report)?;
@@ -84,7 +85,7 @@ fn shards(cluster: &Cluster, node: usize, tenant: &str) -> Result<(BTreeSet<u16>
     Ok((written, read))
 }
 
-/// A value that holds for the tenant on a node.
+/// Returns the effective value of a tenant setting on a node.
 fn value(cluster: &Cluster, node: usize, name: &str) -> Result<String> {
     let report: Value =
         serde_json::from_str(&cluster.saturnctl(node, &["tenant", "show", TENANT, "-o", "json"])?)?;
@@ -184,7 +185,7 @@ mod timing {
         change_under_load(3).await
     }
 
-    /// A node that is alone aggregates shard by shard, where it can.
+    /// A single node aggregates shard by shard where it can.
     #[tokio::test]
     async fn the_same_on_a_node_that_is_alone() -> Result<()> {
         change_under_load(1).await

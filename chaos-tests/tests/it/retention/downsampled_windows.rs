@@ -1,4 +1,4 @@
-//! Results from downsampled data are coarser but not biased, for any window and step.
+//! Tests that results from downsampled data are coarser but not biased, for any window and step.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,17 +25,17 @@ fn scrapes() -> impl Iterator<Item = i64> {
     (0..DAYS * DAY / SCRAPE).map(|number| number * SCRAPE + 7 * SECOND)
 }
 
-/// Whether something rare happens at this scrape.
+/// Whether a rare event happens at this scrape.
 fn is_event(time: i64) -> bool {
     Random(time.unsigned_abs()).below(400) == 0
 }
 
-/// How many errors the scrapes in `(start, end]` count.
+/// Returns the number of errors that the scrapes in `(start, end]` count.
 fn errors(start: i64, end: i64) -> f64 {
     1000.0 * scrapes().filter(|time| start < *time && *time <= end && is_event(*time)).count() as f64
 }
 
-/// An engine in which nothing finer than `period` is left.
+/// Returns an engine that has no data finer than `period` left.
 fn downsampled(dir: &Path, period: i64) -> Result<Engine> {
     let samples = Some(Duration::from_secs(2 * 86_400));
     let ladder = Ladder { samples, half_hours: samples.filter(|_| period > HOUR), ..Ladder::default() };
@@ -52,7 +52,7 @@ fn downsampled(dir: &Path, period: i64) -> Result<Engine> {
         Ok(())
     };
     add("steady_total", &mut |time| time as f64 / 1000.0)?;
-    // It is reset several times in a quarter of a day, and its name does not say that it is a counter.
+    // This counter is reset several times in six hours, and its name does not mark it as a counter.
     let mut count = 0.0;
     add("errors", &mut |time| {
         if time % HOUR < SCRAPE && !is_event(time) {
@@ -68,7 +68,7 @@ fn downsampled(dir: &Path, period: i64) -> Result<Engine> {
     Ok(engine)
 }
 
-/// The times and values of a range query.
+/// Returns the timestamps and values of a range query.
 fn graph(engine: &Engine, query: &str, (start, end, step): (i64, i64, i64)) -> Result<Vec<(i64, f64)>> {
     let params = EvalParams::range(TimestampMs(start), TimestampMs(end), step);
     let (value, _) = evaluate_thinned(engine, &parse(query)?, params)?;
@@ -92,7 +92,7 @@ fn check(engine: &Engine, period: i64, window: i64, (start, end, step): (i64, i6
     };
     let increases = total("increase(errors")?;
     let (least, most) = (errors(first + period, last - period), errors(first - period, last + period));
-    // Windows of whole periods give Prometheus's own result, which misses what happens between two windows.
+    // Windows of whole periods give the same result as Prometheus, which misses events between two windows.
     let is_exact = step % period == 0 && start % period == 0;
     ensure!(
         is_exact || least - 1e-6 <= increases && increases <= most + 1e-6,

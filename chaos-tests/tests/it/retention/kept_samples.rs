@@ -1,4 +1,5 @@
-//! Kept samples answer as all samples would: random queries over random series, on the real engine.
+//! Tests that downsampled data gives the same results as raw samples, with random queries over random series
+//! on the real engine.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -30,17 +31,18 @@ const FROM: i64 = 1_767_225_600_000;
 const DAYS: i64 = 9;
 const SERIES: u64 = 35;
 pub(super) const SHARD: ShardId = ShardId(3);
-/// How many queries are compared; `SATURN_TEST_QUERIES` sets another number.
+/// Number of queries to compare. `SATURN_TEST_QUERIES` overrides it.
 const QUERIES: u64 = 1000;
-/// By how much sums and rates of values that fall often may differ: the same numbers are added in another order.
+/// Relative tolerance for sums, and for rates of values that often decrease. The same numbers are added in a
+/// different order.
 const ROUNDING: f64 = 1e-13;
 
-/// Answers from an engine, and counts samples.
+/// PromQL source that reads from an engine and counts the samples read.
 struct Samples<'a> {
     engine: &'a Engine,
     needs_all: bool,
     read: AtomicUsize,
-    /// Where too little was left.
+    /// Time ranges in which only data coarser than needed was left.
     resolutions: Mutex<Resolutions>,
 }
 
@@ -92,7 +94,7 @@ pub(super) fn tenant() -> TenantId {
     TenantId::new("demo").expect("valid")
 }
 
-/// What happens to series.
+/// Random number generator for series and queries.
 struct Fate(Random);
 
 impl Fate {
@@ -109,7 +111,8 @@ impl Fate {
     }
 }
 
-/// Counters that are reset, gauges, switches and noise; scraped regularly, late, not at all for a while, and at midnight.
+/// Generates counters with resets, gauges, on/off values and noise. Scrapes are regular, late, missing for a
+/// while, or at midnight.
 fn samples(random: &mut Fate, number: u64) -> Vec<(i64, f64)> {
     let interval: i64 = [15_000, 15_000, 30_000, 60_000, 10_000][usize::try_from(number % 5).expect("small")];
     let offset = if number.is_multiple_of(3) { 0 } else { random.below(interval) };
@@ -148,7 +151,8 @@ fn samples(random: &mut Fate, number: u64) -> Vec<(i64, f64)> {
     samples
 }
 
-/// A native histogram that is scraped every 5 minutes, is reset now and then, and once gets a finer resolution.
+/// Generates a native histogram that is scraped every 5 minutes, is reset occasionally, and changes to a
+/// finer resolution once.
 fn histograms(random: &mut Fate) -> Vec<(i64, Arc<Histogram>)> {
     let (mut counts, mut sum, mut schema) = ([0.0_f64; 8], 0.0, 2);
     let start = FROM + random.below(5 * MINUTE);
@@ -174,7 +178,7 @@ fn histograms(random: &mut Fate) -> Vec<(i64, Arc<Histogram>)> {
     samples.collect()
 }
 
-/// Half of the series also keep samples of every five minutes.
+/// Returns a retention in which half of the series also have the 5-minute tier.
 fn retention(default: Ladder) -> Result<Retention> {
     let ladder = Ladder { five_minutes: Duration::MAX, ..default };
     let matchers = saturn_promql::parse_selector(r#"{j=~"1|2"}"#)?;
@@ -182,7 +186,7 @@ fn retention(default: Ladder) -> Result<Retention> {
     Ok(Retention { default, series, ..Retention::default() })
 }
 
-/// An engine with merged days.
+/// Returns an engine with compacted days.
 fn filled(dir: &Path, random: &mut Fate) -> Result<Engine> {
     let retention = retention(Ladder::default())?;
     let options = EngineOptions { reserve_bytes: 0, retention, ..EngineOptions::new(dir) };
@@ -213,7 +217,7 @@ fn filled(dir: &Path, random: &mut Fate) -> Result<Engine> {
     Ok(engine)
 }
 
-/// Adds samples to a day that is over, and merges it.
+/// Adds late samples to a past day, and compacts it.
 fn add_late(engine: &Engine) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     for round in 0..20 {
@@ -236,7 +240,7 @@ fn labels(number: u64) -> Result<Labels> {
     Ok(Labels::from_pairs([("__name__", name), ("i", &i), ("j", &j)])?)
 }
 
-/// A query, and when it is evaluated.
+/// Generates a query and its evaluation parameters.
 fn query(random: &mut Fate) -> (String, EvalParams) {
     const FUNCTIONS: [&str; 20] = [
         "rate",
@@ -301,7 +305,7 @@ fn query(random: &mut Fate) -> (String, EvalParams) {
     (query, EvalParams::range(TimestampMs(start), TimestampMs(end), step))
 }
 
-/// All values by series and time.
+/// Returns all values by series and timestamp.
 pub(super) fn values(value: Value) -> BTreeMap<(Labels, i64), f64> {
     match value {
         Value::Matrix(series) => series
@@ -324,7 +328,8 @@ pub(super) fn values(value: Value) -> BTreeMap<(Labels, i64), f64> {
     }
 }
 
-/// Evaluates as frontends do: where too little is left, once more with fitted windows. Returns whether that was necessary, too.
+/// Evaluates a query as the query frontend does: if the remaining data is too coarse, it evaluates again with
+/// adjusted windows. Also returns whether that was necessary.
 pub(super) fn evaluate_thinned(
     engine: &Engine,
     expr: &Expr,
@@ -342,7 +347,7 @@ pub(super) fn evaluate_thinned(
     }
 }
 
-/// Of days whose other samples are gone, answers are the same, or it is said that they are not.
+/// For days whose raw samples have expired, results are either unchanged or reported as coarser.
 #[test]
 fn what_is_left_of_old_days_answers_the_same_or_says_that_it_does_not() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -358,7 +363,7 @@ fn what_is_left_of_old_days_answers_the_same_or_says_that_it_does_not() -> Resul
         ..Ladder::default()
     })?;
     thinned.set_tenants(retention, PerTenant::default(), PerTenant::default());
-    // The last two days are whole, and the others are joined later.
+    // The last two days keep their raw samples. The other days are joined later.
     thinned.maintain(TimestampMs(FROM + DAYS * DAY + 2 * HOUR))?;
     let (mut random, mut exact, mut compared) = (Fate(Random(12)), 0, 0);
     for number in 0..QUERIES {
@@ -394,7 +399,7 @@ fn what_is_left_of_old_days_answers_the_same_or_says_that_it_does_not() -> Resul
 }
 
 fn is_same(query: &str, one: f64, other: f64) -> bool {
-    // These add the same numbers in another order.
+    // These functions add the same numbers in a different order.
     let is_sum = ["sum", "avg", "rate", "increase"].iter().any(|function| query.contains(function));
     let is_close = is_sum && (one - other).abs() <= ROUNDING * one.abs().max(other.abs());
     one.to_bits() == other.to_bits() || one == other || one.is_nan() && other.is_nan() || is_close
@@ -411,7 +416,8 @@ fn kept_samples_answer_as_all_samples_do() -> Result<()> {
     let engine = filled(dir.path(), &mut random)?;
     let (mut compared, mut read, mut read_of_all, mut used) = (0_usize, 0, 0, 0);
     for number in 0..queries {
-        // At first each day has its kept samples, then several have them together, and then one of these was merged again.
+        // First each day has its own downsampled data, then several days are joined, and then one of those
+        // days is compacted again.
         if number == queries / 3 {
             engine.maintain(TimestampMs(FROM + 40 * DAY))?;
         } else if number == queries * 2 / 3 {

@@ -1,4 +1,4 @@
-//! Flushes and compactions on request, and maintenance at its default interval.
+//! Tests flushes and compactions on request, and maintenance at its default interval.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use crate::api::answers::count;
 
 const DAY_MS: i64 = 86_400_000;
 
-/// A node with a sample of ten days ago and one of now, in a tenant that keeps samples for three days.
+/// Starts a node with one sample from ten days ago and a current one, in a tenant with a retention of three
+/// days.
 async fn node_with_an_expired_sample() -> Result<Cluster> {
     let extra_args = vec!["--web.enable-admin-api".to_owned()];
     let cluster =

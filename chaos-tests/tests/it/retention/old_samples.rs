@@ -1,4 +1,5 @@
-//! Samples go, and a few of each half-hour stay: graphs of old times are the same, and say where they cannot be.
+//! Tests queries after raw samples have expired and only the 30-minute tier is left. Graphs stay the same, or
+//! carry a warning where they cannot.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 const EXPIRED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Counters with a sample each minute of two days, of which one is kept for a shorter time.
+/// Writes counters with one sample per minute for two days. One of the counters has a shorter retention.
 async fn fill(endpoint: &Endpoint, from: i64) -> Result<()> {
     for (job, pace) in [("shop", 3.0), ("audit", 5.0), ("debug", 7.0)] {
         for minutes in (0..2 * 24 * 60).collect::<Vec<i64>>().chunks(1000) {
@@ -27,7 +28,7 @@ async fn fill(endpoint: &Endpoint, from: i64) -> Result<()> {
     Ok(())
 }
 
-/// What dashboards ask of these days: steps end with half-hours.
+/// Runs typical dashboard queries over these days, with steps aligned to half-hours.
 async fn graphs(endpoint: &Endpoint, from: i64) -> Result<Vec<Answer>> {
     let mut answers = Vec::new();
     for query in [
@@ -74,7 +75,7 @@ async fn old_days_answer_the_same_from_a_few_samples_on_new_nodes_too() -> Resul
         Ok(answer.warnings.iter().any(|warning| warning.contains("resolution of 30m")).then_some(()))
     })
     .await?;
-    // Three a minute; the last half-hour had as many.
+    // The counter grows by three per minute, as it did in the last half-hour.
     ensure!(between().await?.single()?.parse::<f64>()? == 0.05, "{:?}", between().await?);
     eventually("series that are kept for a shorter time are gone", EXPIRED_WITHIN, async || {
         cluster.flush_and_compact().await?;
@@ -87,7 +88,7 @@ async fn old_days_answer_the_same_from_a_few_samples_on_new_nodes_too() -> Resul
         ensure!(after == before, "node {index}: {after:?} instead of {before:?}");
     }
 
-    // A new node could not make them from all samples.
+    // A new node cannot compute the downsampled data, because the raw samples are gone.
     cluster.kill9(0)?;
     let fourth = cluster.add("zone-1");
     cluster.restart(fourth).await?;

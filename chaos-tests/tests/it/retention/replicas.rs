@@ -1,4 +1,4 @@
-//! Old samples through the outages and disk replacements of a cluster's replicas.
+//! Tests that old samples survive outages and disk replacements of replicas.
 
 use std::time::Duration;
 
@@ -61,7 +61,8 @@ async fn a_downsampled_day_survives_an_outage_and_new_disks() -> Result<()> {
     })
     .await?;
 
-    // The evening has no samples, so a late one there is certainly new. One between two others may be a duplicate.
+    // The evening has no samples, so a late sample there is certainly new. A late sample between two others
+    // may be a duplicate.
     ensure!(write(&nodes[2], day + 20 * HOUR, 1).await? == 204);
     ensure!(write(&nodes[2], day + 9 * HOUR + 10 * MINUTE + 1, 1).await? == 400);
     for index in 0..3 {
@@ -91,7 +92,7 @@ async fn an_old_copy_of_a_disk_is_noticed_after_all_nodes_were_stopped() -> Resu
         std::process::Command::new("cp").arg("-a").arg(&cluster.nodes()[0].data_dir).arg(&copy).status()?;
     ensure!(copied.success());
     cluster.restart(0).await?;
-    // Only the first and the last node have these.
+    // Only the first and the last node have these samples.
     cluster.terminate(1).await?;
     ensure!(write(&first, day + 5 * HOUR, 60).await? == 204);
     cluster.terminate(0).await?;

@@ -1,4 +1,4 @@
-//! What senders are told, and what a tenant's settings do to their samples.
+//! Tests the responses of the ingest protocols, and the effect of a tenant's ingest settings on its samples.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use super::{JSON, cluster_with, post, set_ingest, shows};
 
-/// For each protocol: a path, a body with a good and a bad part, the status, what the answer names, and the series that is stored.
+/// Returns a case for each protocol: the path, a partly invalid body, the expected status, a string that the
+/// response must contain, and the series that is stored.
 fn mixed() -> [(&'static str, String, u16, &'static str, &'static str); 8] {
     let gauge = |name| json!({"name": name, "gauge": {"dataPoints": [{"timeUnixNano": now_ms() * 1_000_000, "asInt": 1}]}});
     let otlp = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [gauge("?"), gauge("otlp")]}]}]});
@@ -67,7 +68,7 @@ async fn valid_parts_are_stored_and_what_may_pass_is_to_come_again() -> Result<(
     let request = zstd::encode_all(&*encode(&[Series::new(&[("__name__", "zstd")], &[(now_ms(), 1.0)])]), 1)?;
     expect(&post(&shop, "/api/v1/write", &[("content-encoding", "zstd")], request).await?, 204, "")?;
     shows(&shop, "zstd", "1").await?;
-    // A series with the name `agent` and one point 1.0, as Datadog's agent writes it.
+    // A series named `agent` with one point of 1.0, encoded as Datadog's agent does.
     let payload = [&b"\x0a\x12\x12\x05agent\x22\x09\x09"[..], &1_f64.to_le_bytes()].concat();
     expect(
         &post(&shop, "/datadog/api/v2/series", &[("content-type", "application/x-protobuf")], payload)

@@ -1,4 +1,4 @@
-//! Real clients write, and PromQL gives what they have sent.
+//! Tests that PromQL returns the samples that real client programs wrote.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{LIMIT, cluster_with, post, python, shows};
 
-/// What `clients.py` sends.
+/// The value that `clients.py` sends.
 const VALUE: &str = "0.30000000000000004";
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn collectd_and_vmagent_write_and_go_programs_push() -> Result<()> {
     collectd.terminate().await?;
     shows(&shop, "sum(sum_over_time(h1_memory_memory_free[1m])) - sum(sum_over_time(collectd_memory{memory='free'}[1m]))", "0").await?;
 
-    // The first request is too large, and must not hold up the next.
+    // The first request is too large, and must not block the next one.
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "shop", "write_decoded_bytes_max=200000"])?;
     let mut command = Command::new(peer_binary("vmagent", "victoria-metrics")?);
     command.args([
@@ -103,7 +103,7 @@ async fn collectd_and_vmagent_write_and_go_programs_push() -> Result<()> {
     post(&agent, "/api/v1/import/prometheus", &[], "small 0.25\n").await?;
     shows(&shop, "small", "0.25").await?;
 
-    // Go's client pushes what it shows to a scraper that asks for protobuf.
+    // Go's client pushes the same protobuf format that it exposes to scrapers.
     let protobuf =
         "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited";
     let exporter = NodeExporter::start(folder).await?;
@@ -118,7 +118,7 @@ async fn collectd_and_vmagent_write_and_go_programs_push() -> Result<()> {
     cluster.finish().await
 }
 
-/// A block marked `sh` is run, and the sentence behind it names a series.
+/// Runs each `sh` block of the documentation. The sentence after the block names the series to expect.
 #[tokio::test]
 async fn the_commands_of_the_pages_store_what_they_say() -> Result<()> {
     let ports = free_ports(2);

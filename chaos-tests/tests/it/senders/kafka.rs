@@ -1,4 +1,4 @@
-//! A topic is read while its broker is killed, and while the cluster has no quorum.
+//! Tests the Kafka consumer while its broker is killed, and while the cluster has no quorum.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{LIMIT, cluster_with, python, shows};
 
-/// Tansu, which keeps records and offsets in an object store.
+/// Starts Tansu, a Kafka broker that keeps records and offsets in an object store.
 fn broker(address: &str, store: &ObjectStore, folder: &Path) -> Result<Process> {
     let (mut command, url) = (Command::new(python(&["broker_binary"])?), format!("tcp://{address}"));
     command
@@ -40,7 +40,7 @@ async fn no_record_is_lost_or_stored_twice() -> Result<()> {
     let _second = broker(&address, &store, folder.path())?;
     committed("1004").await?;
 
-    // Only the reading node gets these, and it dies.
+    // Only the consuming node gets these records, and then it is killed.
     cluster.kill9(1)?;
     cluster.kill9(2)?;
     python(&["produce", &address, "1000", "1500"])?;

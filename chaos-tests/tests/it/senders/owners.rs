@@ -1,4 +1,4 @@
-//! Deltas and HA pairs reach any node, and the nodes that decide about them die.
+//! Tests delta accumulation and HA deduplication when writes reach any node and the shard leaders die.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -11,10 +11,10 @@ use serde_json::json;
 
 use super::{JSON, LIMIT, cluster_with, post, shows};
 
-/// So many that each node owns some.
+/// Enough targets that each node is the shard leader of some.
 const TARGETS: usize = 12;
 
-/// Each target has counted 1, and observed a value at one of two scales.
+/// Builds deltas in which each target has counted 1, and observed a value at one of two scales.
 fn deltas(time_ms: i64) -> String {
     let time = time_ms * 1_000_000;
     let of_target = |number: usize| {
@@ -37,7 +37,7 @@ async fn each_delta_counts_once_whichever_node_dies() -> Result<()> {
         let mut turns = nodes.iter().cycle();
         while !is_over.load(Ordering::Relaxed) {
             let body = deltas(start_ms + sent.load(Ordering::Relaxed));
-            // As if each first answer were lost.
+            // Send each request again, as if its first response were lost.
             for _ in 0..2 {
                 let reply = eventually("deltas are taken", LIMIT, async || {
                     let reply = post(turns.next().expect("it cycles"), "/v1/metrics", JSON, &*body).await?;
@@ -87,7 +87,7 @@ async fn one_replica_of_a_pair_counts_at_a_time() -> Result<()> {
     let mut cluster = cluster_with(&[json!({}), json!({}), json!({})]).await?;
     let nodes: Vec<Endpoint> = (0..3).map(|index| cluster.endpoint(index, "shop")).collect();
     let start_ms = now_ms() - 600_000;
-    // Both scrape every 10 s, and a sample's value is its second.
+    // Both replicas scrape every 10 s. A sample's value is its time in seconds.
     let scrape = async |replica: &str, second: u32| {
         let labels = [("__name__", "up"), ("__replica__", replica), ("cluster", "eu")];
         let series = [Series::new(&labels, &[(start_ms + i64::from(second) * 1000, second.into())])];
@@ -117,7 +117,8 @@ async fn one_replica_of_a_pair_counts_at_a_time() -> Result<()> {
         scrape("b", second + 4).await?;
     }
     stored(&[0, 10, 20, 54, 64, 74]).await?;
-    // The election outlives its owner. The first replica was only cut off, and fills the gap.
+    // The elected replica survives the death of the shard leader. The first replica was only cut off, and
+    // fills the gap.
     cluster.kill9_all()?;
     cluster.restart_all().await?;
     for second in (30..90).step_by(10) {

@@ -1,4 +1,5 @@
-//! What real clients have sent is sent again, to a real node. Remote-read must give what the recordings say.
+//! Replays requests recorded from real clients against a real node. Remote-read must return the samples that
+//! the recordings expect.
 
 use std::io::Write as _;
 use std::net::{TcpStream, UdpSocket};
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 use super::expected::{Look, bytes, compare, files, items, otlp_settings, read, room, samples, text};
 use super::{JSON, cluster_with, post, set_ingest, shows};
 
-/// All samples of a tenant.
+/// Returns all samples of a tenant.
 async fn stored(endpoint: &Endpoint) -> Result<Vec<Value>> {
     let matchers = vec![LabelMatcher { op: 1, name: "__name__".into(), value: String::new() }];
     let queries = vec![Query { start_timestamp_ms: 0, end_timestamp_ms: now_ms() + 1000, matchers }];
@@ -30,7 +31,7 @@ async fn stored(endpoint: &Endpoint) -> Result<Vec<Value>> {
         .await?;
     let (answer, mut points) =
         (ReadResponse::decode(&*snappy::decompress(&answer, 1 << 24)?)?, room(json!({}))?);
-    // A write request has its series under the same number.
+    // A write request has its series under the same protobuf field number.
     Format::RemoteWrite.decode(&answer.results[0].encode_to_vec(), &mut points)?;
     Ok(samples(&points))
 }
@@ -44,7 +45,7 @@ fn wanted(case: &Value) -> Vec<Value> {
     lists.flat_map(items).cloned().collect()
 }
 
-/// All recordings, each with a tenant of its own.
+/// Returns all recordings, each with its own tenant.
 fn recordings(transports: [&str; 2]) -> Result<Vec<(String, Value)>> {
     let names = files(".json")?.into_iter().filter(|name| !name.ends_with("-cases.json"));
     let mut all =
@@ -98,12 +99,13 @@ async fn conformance_requests_are_stored_as_recorded() -> Result<()> {
     let recordings = recordings(["http", "grpc"])?;
     conformance::assert_compared(recordings.len(), 25);
     for (tenant, case) in recordings {
-        // A second time changes nothing.
+        // Replaying a second time changes nothing.
         for request in [0, 1].iter().flat_map(|_| items(&case["requests"]).iter().chain(case.get("request")))
         {
             replay(&cluster, &tenant, request, &case).await.context(tenant.clone())?;
         }
-        // This recording says of itself that only the answer counts: its rates cannot be told from counters.
+        // This recording is marked to check only the response, because its rates cannot be distinguished from
+        // counters.
         if tenant == "collectd-json-store-rates" {
             continue;
         }
@@ -156,7 +158,8 @@ async fn conformance_lines_are_stored_as_recorded_also_by_a_node_that_stops() ->
             }
         }
     }
-    // Once a later line has made its round, the node has read these. StatsD's are stored when it stops.
+    // Once a later line can be queried, the node has read the earlier ones. StatsD lines are stored when the
+    // node stops.
     let (at, (tenant, _)) =
         recordings.iter().enumerate().find(|(_, (name, _))| name.starts_with("graphite")).context("none")?;
     socket.send_to(b"last 1", &addresses[at])?;

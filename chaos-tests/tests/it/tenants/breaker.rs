@@ -1,4 +1,5 @@
-//! A label that makes a new series of each sample: known series go on, new ones are refused, and the label is named.
+//! Tests a cardinality explosion: existing series are still accepted, new series are rejected, and the error
+//! names the responsible label.
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
@@ -6,7 +7,7 @@ use saturn_chaos_tests::{Cluster, ClusterOptions, now_ms};
 use serde_json::Value;
 
 const KNOWN: usize = 3000;
-/// With 64 shards, a few more than this fit.
+/// The series limit. With 64 shards, slightly more series than this fit.
 const SERIES_MAX: usize = 5000;
 
 fn requests(numbers: std::ops::Range<usize>) -> Vec<Series> {
@@ -50,7 +51,7 @@ async fn known_series_go_on_and_the_label_is_named() -> Result<()> {
     let text = cluster.saturnctl(1, &["metrics", "churn", "--tenant", "demo"])?;
     ensure!(text.contains("new series that are still active"), "{text}");
 
-    // Mimir's endpoints.
+    // Mimir's cardinality endpoints.
     let ask = async |path: &str, parameters: &[(&str, &str)]| {
         let reply = endpoint.get(path, parameters).await?;
         ensure!(reply.status == 200, "{reply:?}");

@@ -1,4 +1,5 @@
-//! A tenant is created, writes, is suspended, resumed and deleted; its usage is written down, and its queries are known.
+//! Tests a tenant's lifecycle (creation, suspension, resumption and deletion), its usage records and its
+//! running queries.
 
 use std::time::Duration;
 
@@ -51,7 +52,7 @@ async fn a_tenant_comes_rests_and_goes() -> Result<()> {
         Ok((sum("samples") == 900 && sum("series") >= 300).then(|| lines.clone()))
     })
     .await?;
-    // What was read is written down at the same time.
+    // The metrics that were queried are recorded at the same time.
     let unused = cluster.saturnctl(0, &["metrics", "unused", "--tenant", "payments"])?;
     ensure!(unused.starts_with("0 metrics with 0 of 300 active series"), "{unused}");
     let last = usage.last().context("a line")?;
@@ -82,7 +83,7 @@ async fn a_query_that_takes_too_long_is_found_and_ended() -> Result<()> {
     let id = eventually("the query runs", Duration::from_secs(20), async || {
         let running = cluster.saturnctl(0, &["query", "running", "-o", "json"])?;
         let running: Vec<Value> = serde_json::from_str(&running)?;
-        // The node asks itself, too.
+        // The list may also contain the node's own queries.
         let query = running.iter().find(|query| query["query"] == slow);
         Ok(query.and_then(|query| query["id"].as_str()).map(str::to_owned))
     })

@@ -1,4 +1,4 @@
-//! Every limit of a tenant is reached once, and the refusal names it.
+//! Exceeds every tenant limit once, and checks that the error names the limit.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,19 +10,20 @@ use serde_json::Value;
 
 /// A request that exceeds a limit.
 enum Excess {
-    /// Series with this one label besides its name, and the age of its samples in seconds.
+    /// A write of series with one label (name and value) besides the metric name, and with samples of this
+    /// age in seconds.
     Write(&'static str, &'static str, i64),
-    /// Two writes: the first uses up what was saved.
+    /// Two writes, of which the first uses up the burst.
     Writes,
-    /// A query that starts so many seconds ago.
+    /// A query that starts this many seconds ago.
     Query(&'static str, i64),
     /// Many queries at once.
     Queries,
-    /// One write after the other, until one is refused: nodes look only now and then at what tenants have on disk.
+    /// Repeated writes until one is rejected, because nodes check tenants' disk usage only periodically.
     Stored,
 }
 
-/// Settings to make the limit small, the excess, and the status of the refusal.
+/// For each limit: the settings that lower it, a request that exceeds it, and the expected status.
 const LIMITS: &[(&[&str], Excess, u16)] = &[
     (&["write_rate_max=1", "write_burst_max=1"], Excess::Writes, 429),
     (&["write_body_bytes_max=1024"], Excess::Write("long", "unlike", 0), 413),
@@ -49,7 +50,7 @@ const STORED_WITHIN: Duration = Duration::from_secs(30);
 /// `queries_running_max` makes queries wait, which the tests of the query frontend check.
 const TESTED_ELSEWHERE: &[&str] = &["queries_running_max"];
 
-/// A text that no compression makes shorter than two thirds.
+/// Returns a string that cannot be compressed to less than two thirds of its size.
 fn noise() -> String {
     let mut state = 1_u32;
     let letters = std::iter::repeat_with(|| {
@@ -84,7 +85,7 @@ impl Excess {
             Self::Query(text, range_seconds) => {
                 let now = now_ms() / 1000;
                 let (start, end) = ((now - range_seconds).to_string(), now.to_string());
-                // An earlier answer costs nothing.
+                // A cached result would not count against the limits.
                 let parameters =
                     [("query", *text), ("start", &start), ("end", &end), ("step", "10"), ("nocache", "1")];
                 endpoint.get("/api/v1/query_range", &parameters).await?
@@ -137,7 +138,7 @@ async fn every_limit_can_be_reached_and_its_refusal_names_it() -> Result<()> {
         }
         let (now, text) = excess.attempt(&endpoint).await.unwrap_or((204, String::new()));
         let is_fine = now == 200 || now == 204;
-        // Some of these requests are wrong by other limits, too, or are more than the rest of the test saved up.
+        // Some of these requests also exceed other limits, or the burst that the rest of the test has left.
         ensure!(is_fine || !text.contains(names[0]), "{settings:?} holds for ever: {now} {text}");
     }
     let shown: Value =

@@ -1,4 +1,4 @@
-//! Rates hold for the whole cluster, and concern nobody else.
+//! Tests that rate limits apply across the whole cluster, and do not affect other tenants.
 
 use std::time::{Duration, Instant};
 
@@ -8,15 +8,15 @@ use saturn_chaos_tests::{Cluster, Endpoint, Tolerance, now_ms};
 
 const RATE: u32 = 200;
 const BURST: u32 = 1000;
-/// Samples of a request. Each node gets ten requests a second.
+/// Samples per request. Each node gets ten requests per second.
 const SAMPLES: i64 = 50;
 const LASTING: Duration = Duration::from_secs(30);
-/// More than a node can serve within a tenth of a second.
+/// Number of concurrent clients, more than a node can serve within a tenth of a second.
 const SENDERS: usize = 400;
-/// Series of each of them.
+/// Series per client.
 const SERIES: usize = 500;
 
-/// Sends five times its rate to a node; how many samples were taken.
+/// Sends five times the tenant's rate limit to a node. Returns the number of accepted samples.
 async fn flood(endpoint: Endpoint, node: usize) -> Result<u32> {
     let (begun, mut taken) = (Instant::now(), 0);
     while begun.elapsed() < LASTING {
@@ -53,11 +53,12 @@ async fn nodes_share_a_limit_and_other_tenants_feel_nothing() -> Result<()> {
     for flood in noisy {
         taken += flood.await??;
     }
-    // Until they have compared twice, six seconds, each node allows the whole rate and what was saved; a request may go over the limit.
+    // Until the nodes have exchanged their demand twice (six seconds), each allows the full rate and burst. A
+    // single request may exceed the limit.
     let (least, most) = (RATE * 25, RATE * 45 + 3 * BURST);
     ensure!((least..=most).contains(&taken), "{taken} samples were taken, not {least} to {most}");
 
-    // Senders that are told so keep what they have.
+    // With `delay_writes`, clients get a retryable error and keep their samples.
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "noisy", "delay_writes=yes", "write_burst_max=1"])?;
     let samples: Vec<(i64, f64)> = (0..2000).map(|i| (now_ms() - 2000 + i, 1.0)).collect();
     let endpoint = cluster.endpoint(0, "noisy");
@@ -101,7 +102,7 @@ async fn writes_that_were_not_stored_cost_a_tenant_nothing() -> Result<()> {
     cluster.tolerate(Tolerance::Warnings);
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "slow", "write_rate_max=1", "write_burst_max=1"])?;
     let endpoint = cluster.endpoint(0, "slow");
-    // So many samples that the tenant would be in debt for minutes.
+    // Send enough samples to put the tenant in debt for minutes.
     let write = async || {
         let samples: Vec<(i64, f64)> = (0..500).map(|i| (now_ms() - 500 + i, 1.0)).collect();
         endpoint.write(&[Series::new(&[("__name__", "m")], &samples)]).await
@@ -119,7 +120,7 @@ async fn writes_that_were_not_stored_cost_a_tenant_nothing() -> Result<()> {
     cluster.finish().await
 }
 
-/// Sends one request after the other for three seconds; how many were stored, and how many refused.
+/// Sends requests back to back for three seconds. Returns how many were stored and how many were rejected.
 async fn hurry(endpoint: Endpoint, sender: String) -> Result<(usize, usize)> {
     let (begun, mut stored, mut refused) = (Instant::now(), 0, 0);
     while begun.elapsed() < Duration::from_secs(3) {
@@ -138,7 +139,7 @@ async fn hurry(endpoint: Endpoint, sender: String) -> Result<(usize, usize)> {
             (503, Some(1..=4)) => refused += 1,
             other => bail!("{other:?}: {}", reply.text().await?),
         }
-        // Samples of one time would be one.
+        // Samples with the same timestamp would be deduplicated.
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
     Ok((stored, refused))

@@ -1,5 +1,5 @@
-//! The command line as scripts use it, without a terminal: exit codes, what goes to which stream, and times as people
-//! type them.
+//! Tests the command line as scripts use it, without a terminal: exit codes, output streams and
+//! human-friendly time formats.
 
 use std::process::{Command, Stdio};
 
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 const TENANT: &str = "scripts";
 
-/// How a command ended.
+/// Exit code and output of a command.
 #[derive(Debug)]
 struct Ended {
     code: Option<i32>,
@@ -37,7 +37,7 @@ fn command(cluster: &Cluster, args: &[&str]) -> Command {
     command
 }
 
-/// Two series with samples of the last two hours.
+/// Writes two series with samples for the last two hours.
 async fn write(cluster: &Cluster) -> Result<()> {
     let now = now_ms();
     let samples: Vec<(i64, f64)> = (0..120).rev().map(|minute| (now - minute * 60_000, 1.0)).collect();
@@ -54,7 +54,7 @@ fn check_times(cluster: &Cluster) -> Result<()> {
         let answer: Value = serde_json::from_str(&ended.out)?;
         Ok(answer["result"][0]["values"].as_array().context("values")?.len())
     };
-    // The last hour in steps of 15 s, first and last moment included.
+    // The last hour in steps of 15 s, including both ends.
     ensure!(points(&[])? == 241);
     ensure!(points(&["--last", "30m", "--step", "1m"])? == 31);
     ensure!(points(&["--start", "-1h", "--end", "now-30m", "--step", "60"])? == 31);
@@ -86,7 +86,7 @@ fn check_series(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// What changes the cluster neither asks a terminal that is not there, nor goes on without an answer.
+/// Without a terminal, commands that change the cluster neither prompt nor proceed unconfirmed.
 fn check_codes(cluster: &Cluster) -> Result<()> {
     let refused = run(cluster, &["ring", "drain", "node-4"])?;
     ensure!(refused.code == Some(4) && refused.err.contains("add --yes"), "{refused:?}");
@@ -127,7 +127,8 @@ async fn scripts_can_rely_on_the_command_line() -> Result<()> {
     check_series(&cluster)?;
     check_codes(&cluster)?;
 
-    // A log gets the plan, what was accepted, and one line about the moves; the result is the ring as it is then.
+    // A log gets the plan, the accepted change and one line about the moves. The result is the ring after the
+    // change.
     let drained = run(&cluster, &["ring", "drain", "node-4", "--yes", "--wait", "--timeout", "2m"])?;
     ensure!(drained.code == Some(0) && drained.out.contains("draining"), "{drained:?}");
     let told = drained.err.split_once("node-4 is draining.\n").context("what was accepted")?.1;
@@ -144,7 +145,7 @@ async fn scripts_can_rely_on_the_command_line() -> Result<()> {
     cluster.finish().await
 }
 
-/// Who types a flag of Prometheus learns Saturn's.
+/// Passing a Prometheus flag prints the name of Saturn's equivalent.
 #[test]
 fn flags_of_prometheus_are_answered() -> Result<()> {
     let output = Command::new(&SaturnBinaries::locate().saturn).arg("--web.listen-address=:9090").output()?;

@@ -1,4 +1,4 @@
-//! `saturn demo` comes up, answers for its tenant, and leaves nothing behind.
+//! Tests that `saturn demo` starts, serves queries for its tenant, and cleans up on exit.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,14 +12,14 @@ use saturn_chaos_tests::{
 const DEMO_LIMIT: Duration = Duration::from_secs(90);
 const END_LIMIT: Duration = Duration::from_secs(40);
 
-/// The child processes of a process.
+/// Returns the child processes of a process.
 fn children_of(pid: u32) -> Result<Vec<u32>> {
     let mut children = Vec::new();
     for entry in std::fs::read_dir("/proc")? {
         let Ok(child) = entry?.file_name().to_string_lossy().parse::<u32>() else { continue };
         // A process may end while the list is read.
         let Ok(stat) = std::fs::read_to_string(format!("/proc/{child}/stat")) else { continue };
-        // pid (name) state parent ...; the name may hold anything, so count from its end.
+        // The format is `pid (name) state parent ...`. The name may contain anything, so count from its end.
         let parent = stat
             .rsplit_once(") ")
             .and_then(|(_, rest)| rest.split(' ').nth(1))
@@ -31,7 +31,7 @@ fn children_of(pid: u32) -> Result<Vec<u32>> {
     Ok(children)
 }
 
-/// The first URL on this host in a text.
+/// Returns the first localhost URL in a string.
 fn url_in(text: &str) -> Option<String> {
     let start = text.find("http://127.0.0.1:")?;
     let rest = &text[start..];
@@ -39,8 +39,8 @@ fn url_in(text: &str) -> Option<String> {
     Some(rest[..end.map_or(rest.len(), |end| end + "http://".len())].to_owned())
 }
 
-/// Starts `saturn demo` with its data in a folder that does not exist yet, and waits for its URL. `intervals`: see
-/// `ClusterOptions`.
+/// Starts `saturn demo` with its data in a directory that does not exist yet, and waits for its URL. For
+/// `intervals`, see `ClusterOptions`.
 pub(crate) async fn started(data: &Path, intervals: &[(&str, Duration)]) -> Result<(Process, String)> {
     let port = free_ports(1)[0];
     let mut command = Command::new(SaturnBinaries::locate().saturn);

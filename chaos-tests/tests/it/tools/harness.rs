@@ -1,5 +1,4 @@
-//! The tools of these tests do what they claim: a peer answers itself alike, a disk forgets what was not
-//! synced and keeps what was.
+//! Tests the test harness itself: the comparison of query results, and the disk that simulates power cuts.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -10,12 +9,12 @@ use saturn_chaos_tests::{NodeExporter, PowerCutDisk, Prometheus, PrometheusOptio
 
 use crate::api::queries::{compare_all, settled_time_ms};
 
-/// Every query of the road test has an answer on Prometheus, and an answer equals itself.
+/// Every query of the end-to-end test has a result on Prometheus, and that result compares equal to itself.
 #[tokio::test]
 async fn prometheus_agrees_with_itself() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let exporter = NodeExporter::start(folder.path()).await?;
-    // In place of Saturn's nodes, which this test does without.
+    // This stands in for Saturn's nodes, which this test does not start.
     let scrape = [("node", exporter.address()), ("saturn", exporter.address())];
     let scrape = scrape.map(|(job, address)| (job.to_owned(), vec![address.to_owned()])).to_vec();
     let options = PrometheusOptions { scrape, ..PrometheusOptions::default() };

@@ -1,4 +1,5 @@
-//! A data directory from outside: refused while its node runs, whole after a SIGKILL, damage by name and exit code.
+//! Tests `saturnctl storage` on a data directory. It is rejected while the node runs, finds all data after a
+//! SIGKILL, and reports damage by file name and exit code.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The newest file of the log that has records.
+/// Returns the newest WAL file that has records.
 fn log_file(dir: &Path) -> Result<PathBuf> {
     let entries = fs::read_dir(dir.join("storage/wal"))?;
     let mut files: Vec<PathBuf> = entries.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
@@ -29,7 +30,7 @@ fn log_file(dir: &Path) -> Result<PathBuf> {
 
 #[tokio::test]
 async fn a_data_directory_is_looked_at_from_outside() -> Result<()> {
-    // The samples of one tenant are acknowledged before they are synced; a kill takes none of either.
+    // One tenant's samples are acknowledged before they are synced. A kill loses no samples of either tenant.
     let extra_args = ["--web.enable-admin-api", "--storage.durability.tenants=fast=interval"];
     let extra_args = extra_args.map(str::to_owned).to_vec();
     let intervals = vec![NO_USAGE_SAMPLES];

@@ -1,4 +1,4 @@
-//! `saturnctl` against a whole cluster, and against one with a dead node.
+//! Tests `saturnctl` against a healthy cluster, and against a cluster with a dead node.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 const TENANT: &str = "operator";
 
-/// How long the survivors may take to see that a node is gone.
+/// Timeout for the surviving nodes to detect the failure.
 const DETECTION_LIMIT: Duration = Duration::from_secs(30);
 
 /// Runs `saturnctl` against a node.
@@ -20,7 +20,7 @@ fn saturnctl(cluster: &Cluster, index: usize, args: &[&str]) -> Result<Output> {
     command.output().with_context(|| format!("{command:?}"))
 }
 
-/// What a run that must succeed wrote.
+/// Runs `saturnctl`, expects it to succeed, and returns its output.
 fn success(cluster: &Cluster, index: usize, args: &[&str]) -> Result<String> {
     let output = saturnctl(cluster, index, args)?;
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -32,7 +32,7 @@ fn ring_status(cluster: &Cluster, index: usize) -> Result<Value> {
     Ok(serde_json::from_str(&success(cluster, index, &["ring", "status", "-o", "json"])?)?)
 }
 
-/// The states of the members as a node sees them, by node id.
+/// Returns the states of the members as a node sees them, by node id.
 fn states(status: &Value) -> Vec<(String, String)> {
     let text = |member: &Value, key: &str| member[key].as_str().unwrap_or_default().to_owned();
     let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
@@ -141,7 +141,7 @@ async fn saturnctl_shows_a_whole_and_a_damaged_cluster() -> Result<()> {
     cluster.finish().await
 }
 
-/// Digests are equal on all nodes, and for the operator only.
+/// Checks that digests are equal on all nodes, and are available only to operators.
 async fn check_digests(cluster: &Cluster) -> Result<()> {
     let digests = success(cluster, 0, &["shard", "ls", "--digest"])?;
     ensure!(digests.contains("DIGEST"), "{digests}");
@@ -151,7 +151,7 @@ async fn check_digests(cluster: &Cluster) -> Result<()> {
         let digests = shards.iter().map(|shard| shard["digest"].as_str().map(str::to_owned));
         digests.collect::<Option<Vec<String>>>().context("a shard has no digest")
     };
-    // The third replica stores what two have acknowledged a moment later.
+    // The third replica stores a write shortly after the other two have acknowledged it.
     eventually("the replicas are equal", DETECTION_LIMIT, async || {
         ensure!(of(0)? == of(1)? && of(1)? == of(2)?, "the replicas differ");
         Ok(Some(()))
@@ -185,7 +185,8 @@ async fn saturnctl_says_when_nobody_answers() -> Result<()> {
     cluster.finish().await
 }
 
-/// Scripts that pass end with 0 and their count, others with 3 and what is wrong where.
+/// Test scripts that pass exit with 0 and print their count. Failing scripts exit with 3 and print each error
+/// with its location.
 #[test]
 fn scripts_are_run() -> Result<()> {
     let run = |args: &[&str]| {

@@ -1,4 +1,4 @@
-//! People's journeys through the pages of real servers, in a real browser: those of `ui/journeys/`.
+//! Runs the web UI's end-to-end tests (`ui/journeys/`) in a real browser against real servers.
 
 use std::process::Command;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use super::demo;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const END_LIMIT: Duration = Duration::from_secs(40);
-/// Names of metrics, and how many are written at once.
+/// Number of metric names, and how many are written per request.
 const NAMES: usize = 1_000_000;
 const NAMES_AT_ONCE: usize = 50_000;
 
-/// Runs the journeys in files with this name. `more`: what they need to know besides.
+/// Runs the end-to-end tests in files with this name. `environment` holds additional variables for them.
 #[expect(clippy::print_stdout, reason = "the times that journeys measure")]
 pub(crate) async fn travel(name: &str, url: &str, more: &[(&str, &str)]) -> Result<()> {
     let mut command = Command::new("npm");
@@ -32,7 +32,7 @@ pub(crate) async fn travel(name: &str, url: &str, more: &[(&str, &str)]) -> Resu
     Ok(())
 }
 
-/// 50 series with a sample for each second.
+/// Writes 50 series with one sample per second.
 async fn write_many_points(endpoint: &Endpoint) -> Result<()> {
     let now_s = now_ms() / 1000;
     let samples = |n: i64| -> Vec<(i64, f64)> {
@@ -65,7 +65,7 @@ async fn conformance_dashboards_of_grafana_are_drawn() -> Result<()> {
 async fn travel_the_demo(names: &[&str], environment: &[(&str, &str)]) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (mut demo, url) = demo::started(&folder.path().join("data"), &[]).await?;
-    // Dashboards of others want metrics of real hosts.
+    // Third-party dashboards need the metrics of real hosts.
     let exporter = NodeExporter::start(folder.path()).await?;
     let options = PrometheusOptions {
         scrape: vec![("node-exporter".to_owned(), vec![exporter.address().to_owned()])],
@@ -137,7 +137,7 @@ mod timing {
     async fn a_million_metric_names_do_not_slow_the_pages() -> Result<()> {
         let mut cluster = Cluster::start(1).await?;
         cluster.tolerate(Tolerance::Warnings);
-        // Those who name no tenant have this one.
+        // Requests that name no tenant use this one.
         let endpoint = cluster.endpoint(0, "anonymous");
         let now = now_ms();
         for first in (0..NAMES).step_by(NAMES_AT_ONCE) {

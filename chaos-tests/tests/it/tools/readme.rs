@@ -1,8 +1,9 @@
-//! The commands of the README and of the start pages work as they are written, one after the other. So do those for moving over.
+//! Runs the commands of the README, the getting-started pages and the migration guides verbatim and in order.
 //!
-//! They run in one shell with a network and processes of its own: the README's ports are free there, and `pgrep` finds no
-//! other nodes. Only `make run` is replaced, by `saturn demo` in the background. A block of text shows what the commands
-//! before it print, where `...` stands for anything; Prometheus gets the block that is headed `# prometheus.yml`.
+//! The commands run in one shell with its own network and process namespaces, so the README's ports are free
+//! and `pgrep` finds no other nodes. Only `make run` is replaced, by `saturn demo` in the background. A
+//! `text` block shows the expected output of the preceding commands, where `...` matches anything. Prometheus
+//! gets the block that starts with `# prometheus.yml`.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -14,10 +15,10 @@ use saturn_chaos_tests::{Process, SaturnBinaries, short_intervals};
 
 use crate::markdown::{blocks, page};
 
-/// For all commands of a test.
+/// Timeout for all commands of a test.
 const LIMIT: Duration = Duration::from_secs(240);
 
-/// What the shell needs to know before the first command.
+/// Shell setup that runs before the first command.
 const BEFORE: &str = r#"
 set -euo pipefail
 ip link set lo up
@@ -29,14 +30,14 @@ make() {
 }
 "#;
 
-/// Prometheus scrapes itself, and sends what it has as the README says.
+/// Script that starts a Prometheus, which scrapes itself and sends its samples as the README describes.
 const PROMETHEUS: &str = r#"
 cat >> prometheus.yml <<< "scrape_configs: [{job_name: own, scrape_interval: 1s, static_configs: [{targets: ['127.0.0.1:9100']}]}]"
 prometheus --config.file=prometheus.yml --web.listen-address=127.0.0.1:9100 --storage.tsdb.path=prometheus &
 until ./bin/saturnctl query instant 'up{job="own"}' | grep ' => 1 '; do sleep 1; done
 "#;
 
-/// What a reader of the README types, in this order.
+/// Returns the documentation whose commands a reader of the README runs, in order.
 fn pages() -> Result<String> {
     let (readme, operating) = (page("README.md")?, page("docs/operating.md")?);
     let mut sections = operating.split("\n## ");
@@ -45,7 +46,8 @@ fn pages() -> Result<String> {
     Ok(readme + &page("docs/start.md")? + demo)
 }
 
-/// All blocks as one script. Each writes to a file of its own, which is named by the block's number.
+/// Joins all blocks into one script. Each block writes its output to a file that is named after the block's
+/// number.
 fn script(pages: &str) -> String {
     let mut script = BEFORE.to_owned();
     for (number, (language, text)) in blocks(pages).enumerate() {
@@ -61,7 +63,7 @@ fn script(pages: &str) -> String {
     script
 }
 
-/// Whether a line of output is like the one that a page shows, but for the width of columns.
+/// Whether a line of output matches the line that a page shows, ignoring column widths.
 fn is_like(line: &str, shown: &str) -> bool {
     let squeezed = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let (line, shown) = (squeezed(line), squeezed(shown));
@@ -120,7 +122,8 @@ async fn a_stand_in_for_mimir_moves_over_as_its_page_says() -> Result<()> {
     move_over("mimir", include_str!("moving/from_mimir.sh"), include_str!("moving/after_mimir.sh")).await
 }
 
-/// Follows a page of `docs/migrate/`, between scripts that set up what its reader has, and check what arrived.
+/// Runs a guide from `docs/migrate/`. The script `before` sets up the old system, and `after` checks the
+/// migrated data.
 async fn move_over(from: &str, before: &str, after: &str) -> Result<()> {
     let (common, page) = (include_str!("moving/common.sh"), page(&format!("docs/migrate/{from}.md"))?);
     follow(&format!("\n```sh\n{common}{before}```\n{page}\n```sh\nset -x\n{after}```\n")).await

@@ -1,4 +1,5 @@
-//! History comes from Prometheus and VictoriaMetrics, and goes to files that Prometheus reads.
+//! Tests the import of history from Prometheus and VictoriaMetrics, and the export to files that Prometheus
+//! reads.
 
 use std::process::Command;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use saturn_chaos_tests::{
 const LIMIT: Duration = Duration::from_secs(30);
 const ALL: &str = "{__name__!=\"\"}";
 
-/// What tells whether all samples are there. VictoriaMetrics keeps no NaN and rounds large numbers, so only the last ones hold for it.
+/// Queries that show whether all samples are present. VictoriaMetrics drops NaN and rounds large numbers, so
+/// only the last queries apply to it.
 const QUERIES: [&str; 4] = [
     "count by (__name__) (last_over_time({job=\"prometheus\"}[1h]))",
     "sum by (__name__) (last_over_time({job=\"prometheus\", __name__!~\".*_seconds.*\"}[1h]))",
@@ -60,7 +62,7 @@ async fn history_comes_from_other_systems_and_goes_to_them() -> Result<()> {
     let got = figures(&cluster.endpoint(0, "a"), &QUERIES, end_ms).await?;
     ensure!(got == expected, "{got}\ninstead of\n{expected}");
 
-    // To a file, from which Prometheus makes blocks, and back.
+    // Export to a file, let Prometheus create blocks from it, and import those blocks.
     let file = folder.join("samples.txt").display().to_string();
     let args = ["export", "openmetrics", "--tenant", "a", "--file", &file, "--match", ALL];
     cluster.saturnctl(0, &[&args[..], &times[..]].concat())?;
@@ -74,7 +76,7 @@ async fn history_comes_from_other_systems_and_goes_to_them() -> Result<()> {
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let output = Command::new(&promtool).args(["tsdb", "list"]).arg(&blocks).output()?;
     let list = String::from_utf8_lossy(&output.stdout).into_owned();
-    // ULID, first and last time, duration, samples, chunks, series, size
+    // The columns are ULID, first and last time, duration, samples, chunks, series and size.
     let count = |line: &str| line.split_whitespace().nth(4).and_then(|count| count.parse::<usize>().ok());
     let in_blocks: usize = list.lines().skip(1).filter_map(count).sum();
     ensure!(in_blocks == samples, "{in_blocks} of {samples} samples: {list}");
@@ -87,7 +89,7 @@ async fn history_comes_from_other_systems_and_goes_to_them() -> Result<()> {
     let got = figures(&cluster.endpoint(0, "d"), &QUERIES, end_ms).await?;
     ensure!(got == expected && text.contains(&samples.to_string()), "{text}{got}\ninstead of\n{expected}");
 
-    // The same by way of VictoriaMetrics.
+    // The same round trip through VictoriaMetrics.
     let address = format!("127.0.0.1:{}", free_ports(1)[0]);
     let mut command = Command::new(peer_binary("victoria-metrics", "victoria-metrics")?);
     command.arg(format!("-httpListenAddr={address}"));
@@ -98,7 +100,7 @@ async fn history_comes_from_other_systems_and_goes_to_them() -> Result<()> {
         Ok(victoria.get("/health", &[]).await.is_ok_and(|reply| reply.status == 200).then_some(()))
     })
     .await?;
-    // Its text format has milliseconds.
+    // The text format of VictoriaMetrics has timestamps in milliseconds.
     let in_ms = |line: &str| {
         let (rest, time) = line.rsplit_once(' ')?;
         Some(format!("{rest} {}\n", time.replace('.', "")))
@@ -140,7 +142,8 @@ async fn files_that_cannot_be_right_are_refused_in_words() -> Result<()> {
     cluster.finish().await
 }
 
-/// Two series of floats and two of native histograms, with 300 samples each, from `start` on.
+/// Builds a write request with two float series and two native histogram series, each with 300 samples from
+/// `start` on.
 fn mixed_request(start: i64) -> Vec<u8> {
     let mut request = Vec::new();
     let times = || (0..300_i32).map(|at| (start + i64::from(at * 3000 + at % 7), f64::from(at % 170)));
