@@ -1,19 +1,20 @@
 #!/usr/bin/env bash
-# Builds the pages that `saturn` embeds. A host whose Node.js is missing or too old gets a program with one plain page instead.
+# Builds the web UI that `saturn` embeds. If Node.js is missing or too old, the build is skipped and `saturn`
+# serves a placeholder page.
 # usage: ui/build.sh [check]
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
-# Whether this host can build them.
-is_able() {
+# Succeeds if this host has npm and Node.js 20.19 or newer.
+has_toolchain() {
     local is_new_enough='const [major, minor] = process.versions.node.split(".").map(Number); process.exit(major > 20 || (major === 20 && minor >= 19) ? 0 : 1)'
     command -v npm >/dev/null && node -e "$is_new_enough" 2>/dev/null
 }
 if [[ ${1:-} == check ]]; then
-    is_able
+    has_toolchain
     exit
 fi
-if ! is_able; then
+if ! has_toolchain; then
     echo "no Node.js 20.19 or newer with npm: saturn will have one plain page instead of its pages" >&2
     exit 0
 fi

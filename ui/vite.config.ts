@@ -1,4 +1,7 @@
-/// What `npm run build` makes: files with hashed names, each also compressed, for the server to embed.
+/**
+ * Build configuration. `npm run build` writes files with hashed names, and compressed copies, for the server
+ * to embed.
+ */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { brotliCompressSync, gzipSync } from 'node:zlib';
@@ -6,17 +9,17 @@ import { svelte } from '@sveltejs/vite-plugin-svelte';
 import type { Plugin, Rollup } from 'vite';
 import { defineConfig } from 'vitest/config';
 
-/** Most kilobytes, with gzip, that a visitor loads for the first page, and for the page that asks questions. */
+/** Size budgets in gzipped kilobytes for loading the Home page and the Explore page. */
 const KB_MAX = { 'first page': 100, explore: 300 };
 
-/** Everything that is loaded with a part, itself included. */
-function withImports(bundle: Rollup.OutputBundle, name: string, found = new Set<string>()): Set<string> {
+/** Returns a chunk and everything that it imports, including CSS. */
+function withImports(bundle: Rollup.OutputBundle, name: string, visited = new Set<string>()): Set<string> {
   const chunk = bundle[name];
-  if (found.has(name) || chunk?.type !== 'chunk') return found;
-  found.add(name);
-  chunk.imports.forEach((other) => withImports(bundle, other, found));
-  chunk.viteMetadata?.importedCss.forEach((style) => found.add(style));
-  return found;
+  if (visited.has(name) || chunk?.type !== 'chunk') return visited;
+  visited.add(name);
+  chunk.imports.forEach((other) => withImports(bundle, other, visited));
+  chunk.viteMetadata?.importedCss.forEach((style) => visited.add(style));
+  return visited;
 }
 
 function kilobytes(bundle: Rollup.OutputBundle, files: Set<string>): number {
@@ -28,36 +31,36 @@ function kilobytes(bundle: Rollup.OutputBundle, files: Set<string>): number {
   return bytes / 1000;
 }
 
-/** Fails a build that has become too large. */
+/** Plugin that fails the build if it exceeds a size budget. */
 function budget(): Plugin {
   return {
     name: 'budget',
     apply: 'build',
     writeBundle(_, bundle) {
       const chunks = Object.values(bundle).filter((output) => output.type === 'chunk');
-      const files = (part: (chunk: Rollup.OutputChunk) => boolean) =>
+      const files = (isIncluded: (chunk: Rollup.OutputChunk) => boolean) =>
         chunks
-          .filter(part)
+          .filter(isIncluded)
           .reduce((all, chunk) => withImports(bundle, chunk.fileName, all), new Set<string>());
-      const first = (chunk: Rollup.OutputChunk) => chunk.isEntry || chunk.name === 'Home';
+      const isFirstPage = (chunk: Rollup.OutputChunk) => chunk.isEntry || chunk.name === 'Home';
       const sizes = {
-        'first page': kilobytes(bundle, files(first)),
+        'first page': kilobytes(bundle, files(isFirstPage)),
         explore: kilobytes(
           bundle,
           files((chunk) => chunk.isEntry || ['Explore', 'editor'].includes(chunk.name)),
         ),
       };
-      for (const [what, size] of Object.entries(sizes)) {
-        const most = KB_MAX[what as keyof typeof KB_MAX];
-        console.log(`${what}: ${size.toFixed(0)} kB with gzip, of ${most}`);
-        if (size > most)
-          throw new Error(`${what} needs ${size.toFixed(0)} kB, over the budget of ${most} kB`);
+      for (const [page, size] of Object.entries(sizes)) {
+        const limit = KB_MAX[page as keyof typeof KB_MAX];
+        console.log(`${page}: ${size.toFixed(0)} kB with gzip, of ${limit}`);
+        if (size > limit)
+          throw new Error(`${page} needs ${size.toFixed(0)} kB, over the budget of ${limit} kB`);
       }
     },
   };
 }
 
-/** Writes each file once more, compressed, when all others are done with it. */
+/** Plugin that writes a Brotli copy of every output file, after all other plugins have run. */
 function brotli(): Plugin {
   return {
     name: 'brotli',
@@ -75,7 +78,7 @@ function brotli(): Plugin {
 }
 
 export default defineConfig({
-  // Pages also work below a path of a proxy.
+  // Relative URLs let the web UI work behind a proxy with a path prefix.
   base: './',
   plugins: [svelte(), budget(), brotli()],
   build: {

@@ -1,7 +1,7 @@
-/** Each page, for everybody, on a large and on a small screen. */
+/** Checks every page for accessibility violations and horizontal overflow, on a large and a small screen. */
 import { mkdirSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { visit } from './browser';
+import { newSession } from './browser';
 
 const PAGES: [string, string][] = [
   ['home', ''],
@@ -25,30 +25,30 @@ const PAGES: [string, string][] = [
   ['limits', 'tenants/limits'],
   ['keys', 'tenants/keys'],
 ];
-/** Where pictures go, if somebody wants to look at them. */
-const PICTURES = process.env.PICTURES;
+/** Optional directory for screenshots. */
+const SCREENSHOT_DIR = process.env.PICTURES;
 
 for (const width of [1280, 390]) {
-  test(`pages can be used by everybody, ${width} pixels wide`, { timeout: 300_000 }, async () => {
-    const { page, open, leave, barriers } = await visit({ width });
-    const found: string[] = [];
-    if (PICTURES) mkdirSync(PICTURES, { recursive: true });
+  test(`all pages are accessible at a width of ${width} pixels`, { timeout: 300_000 }, async () => {
+    const { page, open, close, accessibilityViolations } = await newSession({ width });
+    const problems: string[] = [];
+    if (SCREENSHOT_DIR) mkdirSync(SCREENSHOT_DIR, { recursive: true });
     for (const [name, hash] of PAGES) {
       await open(hash);
       await page.waitForLoadState('networkidle');
-      for (const barrier of await barriers(width > 800 ? ['light', 'dark'] : ['light']))
-        found.push(`${name}: ${barrier}`);
+      for (const violation of await accessibilityViolations(width > 800 ? ['light', 'dark'] : ['light']))
+        problems.push(`${name}: ${violation}`);
       const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-      if (overflow > 0) found.push(`${name} is ${overflow} pixels wider than the screen`);
-      if (!PICTURES) continue;
+      if (overflow > 0) problems.push(`${name} is ${overflow} pixels wider than the screen`);
+      if (!SCREENSHOT_DIR) continue;
       for (const colorScheme of ['light', 'dark'] as const) {
         await page.emulateMedia({ colorScheme });
         await page.waitForTimeout(150);
-        await page.screenshot({ path: `${PICTURES}/${name}-${width}-${colorScheme}.png` });
+        await page.screenshot({ path: `${SCREENSHOT_DIR}/${name}-${width}-${colorScheme}.png` });
       }
       await page.emulateMedia({ colorScheme: 'light' });
     }
-    expect(found).toEqual([]);
-    await leave();
+    expect(problems).toEqual([]);
+    await close();
   });
 }

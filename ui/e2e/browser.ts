@@ -1,4 +1,4 @@
-/** A visitor with a browser, who notices everything that should not happen. */
+/** Browser harness for the end-to-end tests. It records console errors and requests to other hosts. */
 import { existsSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -6,16 +6,16 @@ import axe from 'axe-core';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, expect, onTestFailed } from 'vitest';
 
-export const URL_BASE = process.env.SATURN_URL ?? 'http://127.0.0.1:9090/';
-const PROGRAMS = [
+export const BASE_URL = process.env.SATURN_URL ?? 'http://127.0.0.1:9090/';
+const BROWSER_PATHS = [
   process.env.CHROMIUM ?? '',
   '/usr/bin/chromium-headless-shell',
   '/usr/bin/chromium',
   '/usr/bin/chromium-browser',
   '/usr/bin/google-chrome',
 ];
-/** Nothing that the browser wants of its makers. */
-const QUIET = [
+/** Flags that stop the browser from contacting its vendor's services. */
+const OFFLINE_FLAGS = [
   '--disable-quic',
   '--disable-background-networking',
   '--disable-component-update',
@@ -23,23 +23,26 @@ const QUIET = [
 ];
 /** Without a graphics card, the browser would emulate one, which takes most of its CPU time. */
 const NO_GPU = '--disable-gpu';
-/** In `make test`, the browser may get only a sixth of a core. Journeys that measure a time assert their own limits. */
+/**
+ * In `make test`, the browser may get only a sixth of a core. Tests that measure time assert their own
+ * limits.
+ */
 export const ACTION_TIMEOUT_MS = 60_000;
 
 let browser: Browser | undefined;
 afterAll(() => browser?.close());
 
-export interface Visitor {
+export interface BrowserSession {
   page: Page;
   open: (hash: string) => Promise<void>;
-  /** Fails if something went wrong on the way, which no page shows. */
-  leave: () => Promise<void>;
-  /** What somebody could not use on this page. */
-  barriers: (themes: ('light' | 'dark')[]) => Promise<string[]>;
+  /** Closes the session. Fails if there were console errors, uncaught exceptions or external requests. */
+  close: () => Promise<void>;
+  /** Returns the accessibility violations of the current page in the given themes. */
+  accessibilityViolations: (themes: ('light' | 'dark')[]) => Promise<string[]>;
 }
 
 /** Runs the accessibility checks. The checker is large, so it is loaded once for each document. */
-async function violations(page: Page): Promise<axe.Result[]> {
+async function runAxe(page: Page): Promise<axe.Result[]> {
   if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
   return page.evaluate(async () => {
     const results = await (window as unknown as { axe: typeof axe }).axe.run({
@@ -50,55 +53,55 @@ async function violations(page: Page): Promise<axe.Result[]> {
   });
 }
 
-export async function visit(
+export async function newSession(
   options: { width?: number; height?: number; credential?: string } = {},
-): Promise<Visitor> {
-  const program = PROGRAMS.find(existsSync);
-  if (!program)
+): Promise<BrowserSession> {
+  const executablePath = BROWSER_PATHS.find(existsSync);
+  if (!executablePath)
     throw new Error(
       'there is no browser: install Debian’s package chromium-headless-shell, or name one in CHROMIUM',
     );
-  browser ??= await chromium.launch({ executablePath: program, args: [...QUIET, NO_GPU] });
+  browser ??= await chromium.launch({ executablePath, args: [...OFFLINE_FLAGS, NO_GPU] });
   const viewport = { width: options.width ?? 1280, height: options.height ?? 860 };
   const context = await browser.newContext({ viewport, colorScheme: 'light' });
   context.setDefaultTimeout(ACTION_TIMEOUT_MS);
   const page = await context.newPage();
-  const mishaps: string[] = [];
+  const errors: string[] = [];
   page.on(
     'console',
-    (message) => message.type() === 'error' && mishaps.push(`${message.text()} (${message.location().url})`),
+    (message) => message.type() === 'error' && errors.push(`${message.text()} (${message.location().url})`),
   );
-  page.on('pageerror', (error) => mishaps.push(error.message));
+  page.on('pageerror', (error) => errors.push(error.message));
   page.on('request', (request) => {
-    const isInside = request.url().startsWith(URL_BASE) || /^(data|blob):/.test(request.url());
-    if (!isInside) mishaps.push(`a request to the outside: ${request.url()}`);
+    const isLocal = request.url().startsWith(BASE_URL) || /^(data|blob):/.test(request.url());
+    if (!isLocal) errors.push(`a request to the outside: ${request.url()}`);
   });
   onTestFailed(async () => {
-    const path = join(mkdtempSync(join(tmpdir(), 'saturn-journey-')), 'page.png');
+    const path = join(mkdtempSync(join(tmpdir(), 'saturn-e2e-')), 'page.png');
     await page.screenshot({ path });
-    console.log(`what the visitor saw at the end: ${path}`);
+    console.log(`screenshot of the failure: ${path}`);
   });
   return {
     page,
     open: async (hash) => {
-      await page.goto(`${URL_BASE}#/${hash}`);
+      await page.goto(`${BASE_URL}#/${hash}`);
       await page.locator('main h1').first().waitFor();
     },
-    leave: async () => {
+    close: async () => {
       await context.close();
-      expect(mishaps).toEqual([]);
+      expect(errors).toEqual([]);
     },
-    barriers: async (themes) => {
-      const found: string[] = [];
+    accessibilityViolations: async (themes) => {
+      const messages: string[] = [];
       for (const colorScheme of themes) {
         await page.emulateMedia({ colorScheme });
-        for (const { id, nodes } of await violations(page)) {
+        for (const { id, nodes } of await runAxe(page)) {
           for (const { target, failureSummary } of nodes)
-            found.push(`${id}, ${colorScheme}: ${target.join(' ')} ${failureSummary}`);
+            messages.push(`${id}, ${colorScheme}: ${target.join(' ')} ${failureSummary}`);
         }
       }
       await page.emulateMedia({ colorScheme: 'light' });
-      return found;
+      return messages;
     },
   };
 }

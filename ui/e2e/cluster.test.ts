@@ -1,20 +1,20 @@
-/** Who may do what: somebody who only reads, and somebody who runs the cluster. */
+/** End-to-end tests of access control: a read-only user, and an operator who drains a node. */
 import { expect, test } from 'vitest';
-import { visit, type Visitor } from './browser';
+import { newSession, type BrowserSession } from './browser';
 
-async function signIn({ page }: Visitor, key: string): Promise<void> {
+async function signIn({ page }: BrowserSession, key: string): Promise<void> {
   await page.getByLabel('API key, or password').fill(key);
   await page.getByRole('button', { name: 'Sign in', exact: true }).click();
   await page.getByRole('link', { name: 'Explore' }).waitFor();
 }
 
-test('a key that may only read sees data, and no button that it may not use', async () => {
-  const visitor = await visit();
-  const { page, open, leave } = visitor;
+test('a read-only key shows data and hides the controls that need other scopes', async () => {
+  const session = await newSession();
+  const { page, open, close } = session;
   await open('');
-  await signIn(visitor, 'saturn_00000000_wrong');
+  await signIn(session, 'saturn_00000000_wrong');
   await page.getByText('Saturn does not know this key').waitFor();
-  await signIn(visitor, process.env.READ_KEY ?? '');
+  await signIn(session, process.env.READ_KEY ?? '');
   await open('explore?q=up');
   await page.getByRole('img', { name: /Graph of/ }).waitFor();
   expect(await page.getByRole('button', { name: 'Make an alert' }).count()).toBe(0);
@@ -27,20 +27,20 @@ test('a key that may only read sees data, and no button that it may not use', as
   expect(await page.getByRole('link', { name: 'Keys' }).count()).toBe(0);
   await open('cluster');
   await page.getByText('Whoever may read all tenants sees the cluster').waitFor();
-  await leave();
+  await close();
 });
 
-test('a node is drained, after a look at the plan', async () => {
-  const visitor = await visit();
-  const { page, open, leave } = visitor;
+test('an operator reviews the plan and drains a node', async () => {
+  const session = await newSession();
+  const { page, open, close } = session;
   await open('');
-  await signIn(visitor, process.env.ADMIN_KEY ?? '');
+  await signIn(session, process.env.ADMIN_KEY ?? '');
   await open('cluster');
   await page.getByRole('button', { name: 'Change node-4' }).click();
   await page.getByRole('button', { name: /^Drain/ }).click();
-  const window = page.getByRole('dialog', { name: 'Drain node-4' });
-  await window.getByText(/replicas of shards move/).waitFor();
-  await window.getByRole('button', { name: 'Drain node-4' }).click();
+  const dialog = page.getByRole('dialog', { name: 'Drain node-4' });
+  await dialog.getByText(/replicas of shards move/).waitFor();
+  await dialog.getByRole('button', { name: 'Drain node-4' }).click();
   await page.getByRole('row', { name: /node-4.*draining.* 0 / }).waitFor({ timeout: 90_000 });
-  await leave();
+  await close();
 });

@@ -1,8 +1,9 @@
+/** End-to-end test of the dashboard editor. */
 import { expect, test } from 'vitest';
-import { visit } from './browser';
+import { newSession } from './browser';
 
-test('a dashboard is made, arranged without a mouse, saved, changed and taken back', async () => {
-  const { page, open, leave } = await visit();
+test('a dashboard is created, arranged by keyboard, saved, edited and restored', async () => {
+  const { page, open, close } = await newSession();
   await open('dashboards');
   await page.getByRole('button', { name: 'New', exact: true }).click();
   await page.getByRole('textbox', { name: 'Title' }).fill('Shop');
@@ -11,13 +12,13 @@ test('a dashboard is made, arranged without a mouse, saved, changed and taken ba
     ['Nodes', 'sum(up)'],
   ] as const) {
     await page.getByRole('button', { name: 'Panel', exact: true }).click();
-    const window = page.getByRole('dialog', { name: 'New panel' });
-    await window.getByLabel('Title').fill(title);
-    await window.getByRole('textbox', { name: 'Query 1', exact: true }).click();
+    const dialog = page.getByRole('dialog', { name: 'New panel' });
+    await dialog.getByLabel('Title').fill(title);
+    await dialog.getByRole('textbox', { name: 'Query 1', exact: true }).click();
     await page.keyboard.type(query);
     await page.keyboard.press('Control+Enter');
-    await window.getByRole('img', { name: /Graph of/ }).waitFor();
-    await window.getByRole('button', { name: 'Done' }).click();
+    await dialog.getByRole('img', { name: /Graph of/ }).waitFor();
+    await dialog.getByRole('button', { name: 'Done' }).click();
   }
   const [first, second] = [
     page.getByRole('group', { name: 'Requests' }),
@@ -44,5 +45,5 @@ test('a dashboard is made, arranged without a mouse, saved, changed and taken ba
   await page.getByRole('button', { name: / by / }).nth(1).click();
   await page.getByRole('button', { name: 'Save' }).click();
   await page.getByRole('heading', { name: 'Shop' }).waitFor();
-  await leave();
+  await close();
 });

@@ -1,12 +1,12 @@
-/** What `saturn demo` shows a newcomer. */
+/** End-to-end tests of the guided tour of `saturn demo` and of the alerting pages. */
 import { expect, test } from 'vitest';
-import { visit } from './browser';
+import { newSession } from './browser';
 
 test(
-  'something goes wrong in the shop, people hear of it, and a node dies meanwhile',
+  'an alert fires and is explained, acknowledged and silenced while a node stops',
   { timeout: 240_000 },
   async () => {
-    const { page, open } = await visit();
+    const { page, open } = await newSession();
     await open('');
     await page.getByRole('heading', { name: 'A small shop, watched by three nodes' }).waitFor();
     const slow = page.getByRole('button', { name: 'Make payments slow' });
@@ -17,25 +17,25 @@ test(
 
     await page.getByRole('button', { name: 'Stop demo-1' }).click();
     await page.getByText(/starts again in \d+ s/).waitFor();
-    // The address stays, and so do the answers.
-    for (let look = 0; look < 5; look += 1) {
+    // The demo's URL keeps working, and query results stay complete.
+    for (let attempt = 0; attempt < 5; attempt += 1) {
       await page.waitForTimeout(1000);
       expect(await page.getByText('answers are complete').count()).toBeGreaterThan(0);
     }
 
     await page.getByRole('link', { name: 'See who is told' }).click();
-    const line = page.getByRole('row', { name: /firing.*CheckoutsFail/ });
-    await line.waitFor();
+    const row = page.getByRole('row', { name: /firing.*CheckoutsFail/ });
+    await row.waitFor();
     // The explanation runs two queries for each evaluation in the time range.
     await open('alerts?from=now-5m');
-    // The explanation arrives even if it takes until the list behind it has been renewed.
+    // The explanation must appear even if the alert list behind the dialog refreshes while it loads.
     let explanations = 0;
     await page.route(/alerts\/why/, async (route) => {
       explanations += 1;
       await page.waitForResponse(/api\/v1\/rules/, { timeout: 60_000 });
       await route.continue();
     });
-    await line.getByRole('button', { name: 'Why?' }).click();
+    await row.getByRole('button', { name: 'Why?' }).click();
     await page
       .getByRole('dialog')
       .getByText(/is > 0.05|> 0.05/)
@@ -43,15 +43,15 @@ test(
       .waitFor({ timeout: 60_000 });
     expect(explanations).toBe(1);
     await page.keyboard.press('Escape');
-    await line.getByRole('button', { name: 'Acknowledge' }).click();
+    await row.getByRole('button', { name: 'Acknowledge' }).click();
     await page.getByLabel('Your name').fill('Ada');
     await page.getByRole('dialog').getByRole('button', { name: 'Acknowledge' }).click();
     await page.getByRole('row', { name: /Ada.*CheckoutsFail/ }).waitFor();
-    await line.getByRole('button', { name: 'Silence' }).click();
-    const window = page.getByRole('dialog', { name: 'Silence' });
-    await window.getByText('1 alert that fires now is meant').waitFor();
-    await window.getByLabel('Why').fill('We know');
-    await window.getByRole('button', { name: 'Silence' }).click();
+    await row.getByRole('button', { name: 'Silence' }).click();
+    const dialog = page.getByRole('dialog', { name: 'Silence' });
+    await dialog.getByText('1 alert that fires now is meant').waitFor();
+    await dialog.getByLabel('Why').fill('We know');
+    await dialog.getByRole('button', { name: 'Silence' }).click();
     await page.getByRole('row', { name: /silenced.*CheckoutsFail/ }).waitFor();
     await open('alerts/silences');
     await page
@@ -67,15 +67,15 @@ test(
   },
 );
 
-test('an alert is made from a graph, after a look at last week', async () => {
-  const { page, open, leave } = await visit();
+test('an alert is created from a graph after a preview of the last week', async () => {
+  const { page, open, close } = await newSession();
   await open('explore?q=sum by (service) (rate(http_requests_total[1m]))&from=now-3h');
   await page.getByRole('button', { name: 'Make an alert' }).click();
-  const window = page.getByRole('dialog', { name: 'Make an alert' });
-  await window.getByLabel('the limit').fill('1');
-  await window.getByText(/It would have fired \d+ times/).waitFor();
-  await window.getByLabel('Name', { exact: true }).fill('Busy');
-  await window.getByRole('button', { name: 'Make the alert' }).click();
+  const dialog = page.getByRole('dialog', { name: 'Make an alert' });
+  await dialog.getByLabel('the limit').fill('1');
+  await dialog.getByText(/It would have fired \d+ times/).waitFor();
+  await dialog.getByLabel('Name', { exact: true }).fill('Busy');
+  await dialog.getByRole('button', { name: 'Make the alert' }).click();
   const group = page.locator('section', { has: page.getByRole('heading', { name: 'alerts / Busy' }) });
   await group.getByRole('button', { name: 'Change' }).click();
   const text = page.getByLabel('Rules, as in a rule file');
@@ -83,5 +83,5 @@ test('an alert is made from a graph, after a look at last week', async () => {
   await text.fill((await text.inputValue()).replace('alert: Busy', 'alert: VeryBusy'));
   await page.getByRole('button', { name: 'Save' }).click();
   await group.getByText('VeryBusy').waitFor();
-  await leave();
+  await close();
 });

@@ -1,19 +1,20 @@
+/** End-to-end tests of the Explore page. */
 import { createServer, request } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { expect, test } from 'vitest';
-import { URL_BASE, visit } from './browser';
+import { BASE_URL, newSession } from './browser';
 
-test('from the first visit to a graph, a closer look, and a link to it', async () => {
-  const { page, open, leave } = await visit();
+test('a user graphs a query, zooms in and shares the link', async () => {
+  const { page, open, close } = await newSession();
   await open('');
   await page.getByRole('link', { name: 'Explore' }).click();
   const editor = page.getByRole('textbox', { name: 'PromQL query' });
   await editor.click();
-  // Until the editor has loaded, a plain field stands in for it, which closes no brackets.
+  // Until the editor has loaded, a plain text area replaces it and does not close brackets.
   await page.locator('.cm-content').click();
   await page.keyboard.type('rate(http_requests_t');
   await page.getByRole('option', { name: /^http_requests_total/ }).waitFor();
-  // The editor ignores Enter while its list is out of date, and for 75 ms after it opens.
+  // The editor ignores Enter while its completion list is stale, and for 75 ms after the list opens.
   await page.locator('.cm-tooltip-autocomplete:not(.cm-tooltip-autocomplete-disabled)').waitFor();
   await page.waitForTimeout(200);
   await page.keyboard.press('Enter');
@@ -23,15 +24,15 @@ test('from the first visit to a graph, a closer look, and a link to it', async (
   await graph.waitFor();
   expect(new URL(page.url()).hash).toContain('q=rate%28http_requests_total%5B1m%5D%29');
 
-  const frame = (await graph.boundingBox())!;
-  const [left, middle] = [frame.x + frame.width * 0.4, frame.y + frame.height / 2];
+  const box = (await graph.boundingBox())!;
+  const [left, middle] = [box.x + box.width * 0.4, box.y + box.height / 2];
   await page.mouse.move(left, middle);
   await page.mouse.down();
-  await page.mouse.move(left + frame.width * 0.3, middle, { steps: 5 });
-  const answered = page.waitForResponse(/query_range/);
+  await page.mouse.move(left + box.width * 0.3, middle, { steps: 5 });
+  const rangeResponse = page.waitForResponse(/query_range/);
   await page.mouse.up();
   await page.waitForURL(/from=20\d\d-/);
-  await answered;
+  await rangeResponse;
   await page.getByText('…').waitFor({ state: 'detached' });
 
   const [shared, values] = [
@@ -43,13 +44,13 @@ test('from the first visit to a graph, a closer look, and a link to it', async (
   await graph.waitFor();
   await page.getByText('…').waitFor({ state: 'detached' });
   expect(await page.getByRole('group', { name: 'Values of the series' }).innerText()).toBe(values);
-  await leave();
+  await close();
 });
 
-test('what is typed while the editor loads stays', async () => {
-  const { page, open, leave } = await visit();
-  let arrive = () => {};
-  const typed = new Promise<void>((resolve) => (arrive = resolve));
+test('text typed while the editor loads is preserved', async () => {
+  const { page, open, close } = await newSession();
+  let releaseEditor = () => {};
+  const typed = new Promise<void>((resolve) => (releaseEditor = resolve));
   await page.route(/editor.*\.js/, async (route) => {
     await typed;
     await route.continue();
@@ -58,17 +59,17 @@ test('what is typed while the editor loads stays', async () => {
   const editor = page.getByRole('textbox', { name: 'PromQL query' });
   await editor.click();
   await page.keyboard.type('sum(http_requests_to');
-  arrive();
+  releaseEditor();
   await page.locator('.cm-content').waitFor();
   await page.keyboard.type('tal)');
   await page.keyboard.press('Control+Enter');
   await page.getByRole('img', { name: 'Graph of 1 series' }).waitFor();
   expect(await editor.innerText()).toBe('sum(http_requests_total)');
-  await leave();
+  await close();
 });
 
-test('what a query read, a heatmap and a table', async () => {
-  const { page, open, leave } = await visit();
+test('a query is shown as a heatmap, a table and statistics', async () => {
+  const { page, open, close } = await newSession();
   await open('explore?q=sum by (le) (rate(http_request_duration_seconds_bucket[1m]))');
   await page.getByRole('button', { name: 'Heatmap' }).click();
   await page.getByRole('img', { name: /Heatmap of \d+ ranges/ }).waitFor();
@@ -76,17 +77,17 @@ test('what a query read, a heatmap and a table', async () => {
   await page.getByRole('cell', { name: '{le="+Inf"}' }).waitFor();
   await page.getByRole('button', { name: 'What it read' }).click();
   await page.getByText('Where the time went').waitFor();
-  await leave();
+  await close();
 });
 
-test('a mistake in a query is explained', async () => {
-  const { page, open } = await visit();
+test('an invalid query shows the parse error', async () => {
+  const { page, open } = await newSession();
   await open('explore?q=sum(up');
   expect(await page.getByRole('alert').innerText()).toMatch(/parse error/);
 });
 
-test('a visitor without a mouse finds a metric and its graph', async () => {
-  const { page, open, leave } = await visit();
+test('a keyboard user finds a metric and graphs it', async () => {
+  const { page, open, close } = await newSession();
   await open('');
   await page.keyboard.press('Control+k');
   await page.keyboard.type('http_requests_total');
@@ -98,7 +99,7 @@ test('a visitor without a mouse finds a metric and its graph', async () => {
   await page.getByRole('img', { name: /Graph of/ }).waitFor();
   await page.getByRole('main').focus();
   await page.keyboard.press('Tab');
-  // The first thing on the page goes back in time.
+  // The first control on the page moves the time range back.
   await page.keyboard.press('Enter');
   await page.waitForURL(/from=20\d\d-/);
   await page.getByRole('main').focus();
@@ -108,30 +109,30 @@ test('a visitor without a mouse finds a metric and its graph', async () => {
   await page.keyboard.press('?');
   await page.getByRole('dialog', { name: 'Keys' }).waitFor();
   await page.keyboard.press('Escape');
-  await leave();
+  await close();
 });
 
-test('the pages work below a path of a proxy', async () => {
-  const proxy = createServer((asked, answer) => {
-    const path = asked.url?.replace(/^\/metrics-of\/us\//, '/') ?? '/';
-    const passed = request(
-      new URL(path, URL_BASE),
-      { method: asked.method, headers: asked.headers },
-      (found) => {
-        answer.writeHead(found.statusCode ?? 500, found.headers);
-        found.pipe(answer);
+test('the web UI works behind a proxy with a path prefix', async () => {
+  const proxy = createServer((incoming, outgoing) => {
+    const path = incoming.url?.replace(/^\/metrics-of\/us\//, '/') ?? '/';
+    const upstreamRequest = request(
+      new URL(path, BASE_URL),
+      { method: incoming.method, headers: incoming.headers },
+      (upstreamResponse) => {
+        outgoing.writeHead(upstreamResponse.statusCode ?? 500, upstreamResponse.headers);
+        upstreamResponse.pipe(outgoing);
       },
     );
-    asked.pipe(passed);
+    incoming.pipe(upstreamRequest);
   });
   await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve));
-  const { page } = await visit();
-  const refused: string[] = [];
-  page.on('response', (response) => response.status() >= 400 && refused.push(response.url()));
+  const { page } = await newSession();
+  const failedUrls: string[] = [];
+  page.on('response', (response) => response.status() >= 400 && failedUrls.push(response.url()));
   const address = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}/metrics-of/us/`;
   await page.goto(`${address}graph?g0.expr=up&g0.range_input=15m`);
   await page.getByRole('img', { name: /Graph of \d+ series/ }).waitFor();
   expect(page.url()).toBe(`${address}#/explore?q=up&from=now-15m`);
-  expect(refused).toEqual([]);
+  expect(failedUrls).toEqual([]);
   proxy.close();
 });

@@ -1,13 +1,16 @@
-/** Imports popular Grafana dashboards. `GRAFANA_DASHBOARDS` names the folder of these conformance cases. */
+/** End-to-end test that imports the popular Grafana dashboards in the directory `GRAFANA_DASHBOARDS`. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { ACTION_TIMEOUT_MS, visit } from './browser';
+import { ACTION_TIMEOUT_MS, newSession } from './browser';
 
-const FOLDER = process.env.GRAFANA_DASHBOARDS ?? '';
+const DIRECTORY = process.env.GRAFANA_DASHBOARDS ?? '';
 
-/** Scrolls to a panel, and reads it once it has loaded. It runs in the page, because each call from outside is costly. */
-async function whenLoaded(
+/**
+ * Scrolls to a panel and reads it once it has loaded. Runs inside the page, because each call from the test
+ * process is slow.
+ */
+async function readLoadedPanel(
   panel: HTMLElement,
   timeoutMs: number,
 ): Promise<{ label: string; alerts: string[]; text: string }> {
@@ -25,36 +28,38 @@ async function whenLoaded(
 }
 
 test(
-  'dashboards of Grafana are imported, and each panel is drawn or named',
+  'Grafana dashboards are imported and every panel renders without errors',
   { timeout: 400_000 },
   async () => {
-    const { page, open, leave } = await visit({ height: 1400 });
-    const files = readdirSync(FOLDER).map((name) => join(FOLDER, name));
+    const { page, open, close } = await newSession({ height: 1400 });
+    const files = readdirSync(DIRECTORY).map((name) => join(DIRECTORY, name));
     expect(files.length).toBeGreaterThanOrEqual(8);
     await open('dashboards/import');
     await page.locator('input[type=file]').setInputFiles(files);
-    const boards = files.map((file) => JSON.parse(readFileSync(file, 'utf8')) as { title: string });
-    for (const { title } of boards) {
-      const taken = page.getByRole('region', { name: title, exact: true });
-      await taken.getByRole('button', { name: 'Save' }).click();
-      await taken.getByRole('link', { name: 'Open it' }).waitFor();
+    const dashboards = files.map((file) => JSON.parse(readFileSync(file, 'utf8')) as { title: string });
+    for (const { title } of dashboards) {
+      const imported = page.getByRole('region', { name: title, exact: true });
+      await imported.getByRole('button', { name: 'Save' }).click();
+      await imported.getByRole('link', { name: 'Open it' }).waitFor();
     }
-    for (const { title } of boards) {
+    for (const { title } of dashboards) {
       await open('dashboards');
       await page.getByRole('link', { name: title, exact: true }).click();
       await page.getByRole('heading', { name: title, exact: true }).waitFor();
-      // The samples are new.
+      // The samples are recent, so use a short time range.
       await page.goto(`${page.url().split('?')[0]}?from=now-5m`);
       await page.getByRole('heading', { name: title, exact: true }).waitFor();
       await page.locator('.grid section').first().waitFor();
-      // Rows that are closed at first are opened, too.
-      const closed = page.locator('.grid button[aria-expanded=false].heading');
-      await closed.evaluateAll((buttons: HTMLElement[]) => buttons.forEach((button) => button.click()));
-      expect(await closed.count()).toBe(0);
+      // Expand the rows that start collapsed.
+      const collapsedRows = page.locator('.grid button[aria-expanded=false].heading');
+      await collapsedRows.evaluateAll((buttons: HTMLElement[]) =>
+        buttons.forEach((button) => button.click()),
+      );
+      expect(await collapsedRows.count()).toBe(0);
       const panels = page.locator('.grid section.panel');
       const count = await panels.count();
       for (let index = 0; index < count; index += 1) {
-        const { label, alerts, text } = await panels.nth(index).evaluate(whenLoaded, ACTION_TIMEOUT_MS);
+        const { label, alerts, text } = await panels.nth(index).evaluate(readLoadedPanel, ACTION_TIMEOUT_MS);
         expect(alerts, `${title}: ${label}`).toEqual([]);
         expect(text).not.toContain('Saturn has no panel');
       }
@@ -62,6 +67,6 @@ test(
       console.log(`${title}: ${count} panels, ${drawn} graphs`);
       if (title === 'Node Exporter Full') expect(drawn).toBeGreaterThan(40);
     }
-    await leave();
+    await close();
   },
 );

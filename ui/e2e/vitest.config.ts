@@ -1,5 +1,9 @@
-/// Journeys of people through the pages of a real server, in a real browser. `make test` starts the servers; by hand, give the
-/// address of one: `SATURN_URL=http://127.0.0.1:9090/ npm run e2e -- explore`.
+/**
+ * Configuration of the end-to-end tests, which drive a real browser against a real server.
+ *
+ * `make test` starts the servers. To run a test by hand, pass the URL of a server:
+ * `SATURN_URL=http://127.0.0.1:9090/ npm run e2e -- explore`.
+ */
 import { defineConfig } from 'vitest/config';
 
 export default defineConfig({

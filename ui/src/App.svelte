@@ -1,23 +1,23 @@
-<!-- The frame around all pages. -->
+<!-- Application shell: navigation, keyboard shortcuts, sign-in and the current page. -->
 <script lang="ts">
   import Search from '@lucide/svelte/icons/search';
-  import { reason } from './api/client';
+  import { describeError } from './api/client';
   import icon from './icon.svg';
   import { PAGES } from './pages';
-  import Palette from './components/CommandPalette.svelte';
+  import CommandPalette from './components/CommandPalette.svelte';
   import Notice from './components/Notice.svelte';
   import SessionMenu from './components/SessionMenu.svelte';
   import Shortcuts from './components/Shortcuts.svelte';
   import SignIn from './components/SignIn.svelte';
-  import { go, link, place } from './router.svelte';
-  import { currentTenant, recognise, session } from './session.svelte';
+  import { navigate, link, route } from './router.svelte';
+  import { currentTenant, loadCaller, session } from './session.svelte';
 
-  const page = $derived(PAGES.find(({ path }) => path === place.page) ?? PAGES[0]!);
-  const loaded = $derived(page.load());
-  let window = $state<'palette' | 'shortcuts' | 'sign-in'>();
+  const page = $derived(PAGES.find(({ path }) => path === route.page) ?? PAGES[0]!);
+  const pageModule = $derived(page.load());
+  let openDialog = $state<'palette' | 'shortcuts' | 'sign-in'>();
   let afterG = false;
 
-  const recognised = recognise();
+  const callerLoaded = loadCaller();
 
   $effect(() => {
     document.title = page.path ? `${page.name} – Saturn` : 'Saturn';
@@ -32,25 +32,25 @@
     );
   }
 
-  function press(event: KeyboardEvent): void {
+  function handleKeydown(event: KeyboardEvent): void {
     if (event.key.toLowerCase() === 'k' && (event.ctrlKey || event.metaKey)) {
       event.preventDefault();
-      window = 'palette';
+      openDialog = 'palette';
       return;
     }
-    if (isTyping(event.target) || event.ctrlKey || event.metaKey || event.altKey || window) return;
-    const chosen = afterG && PAGES.find(({ key }) => key === event.key);
+    if (isTyping(event.target) || event.ctrlKey || event.metaKey || event.altKey || openDialog) return;
+    const target = afterG && PAGES.find(({ key }) => key === event.key);
     afterG = event.key === 'g';
-    if (chosen) go(chosen.path);
-    else if (event.key === '?') window = 'shortcuts';
+    if (target) navigate(target.path);
+    else if (event.key === '?') openDialog = 'shortcuts';
     else if (event.key === '/') {
       event.preventDefault();
-      window = 'palette';
+      openDialog = 'palette';
     }
   }
 </script>
 
-<svelte:window onkeydown={press} />
+<svelte:window onkeydown={handleKeydown} />
 
 <div class="frame">
   <nav aria-label="Pages">
@@ -68,40 +68,41 @@
       </a>
     {/each}
     <div class="rest">
-      <button class="plain search" onclick={() => (window = 'palette')}>
+      <button class="plain search" onclick={() => (openDialog = 'palette')}>
         <Search size={16} /><span>Search</span><kbd>Ctrl K</kbd>
       </button>
-      <SessionMenu onsignin={() => (window = 'sign-in')} />
+      <SessionMenu onsignin={() => (openDialog = 'sign-in')} />
     </div>
   </nav>
   <main tabindex="-1">
-    {#await recognised}
+    {#await callerLoaded}
       <p class="quiet">…</p>
     {:then}
       {#if !session.caller?.name}
         <SignIn />
       {:else}
-        <!-- A page that is left must not see the address of the next one. -->
+        <!-- Keyed, so that the outgoing page is destroyed before it sees the route of the next page. -->
         {#key page.path}
-          {#await loaded}
+          {#await pageModule}
             <p class="quiet">…</p>
           {:then { default: Content }}
             {#key `${currentTenant()} ${session.credential}`}<Content />{/key}
           {:catch error}
             <Notice kind="bad">
-              This page did not load: {reason(error)}. Saturn may have been updated: load the page again.
+              This page did not load: {describeError(error)}. Saturn may have been updated: load the page
+              again.
             </Notice>
           {/await}
         {/key}
       {/if}
     {:catch error}
-      <Notice kind="bad">{reason(error)}</Notice>
+      <Notice kind="bad">{describeError(error)}</Notice>
     {/await}
   </main>
 </div>
-{#if window === 'palette'}<Palette onclose={() => (window = undefined)} />{/if}
-{#if window === 'shortcuts'}<Shortcuts onclose={() => (window = undefined)} />{/if}
-{#if window === 'sign-in'}<SignIn onclose={() => (window = undefined)} />{/if}
+{#if openDialog === 'palette'}<CommandPalette onclose={() => (openDialog = undefined)} />{/if}
+{#if openDialog === 'shortcuts'}<Shortcuts onclose={() => (openDialog = undefined)} />{/if}
+{#if openDialog === 'sign-in'}<SignIn onclose={() => (openDialog = undefined)} />{/if}
 
 <style>
   .skip {

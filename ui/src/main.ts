@@ -1,3 +1,4 @@
+/** Entry point of the web UI. */
 import { mount } from 'svelte';
 import App from './App.svelte';
 import './app.css';

@@ -1,4 +1,4 @@
-/** The pages, in the order in which people need them. */
+/** The top-level pages, in navigation order. */
 import Bell from '@lucide/svelte/icons/bell';
 import ChartSpline from '@lucide/svelte/icons/chart-spline';
 import House from '@lucide/svelte/icons/house';
@@ -11,7 +11,7 @@ import type { Component } from 'svelte';
 export interface Page {
   path: string;
   name: string;
-  /** Pressed after `g`. */
+  /** Shortcut key, pressed after `g`. */
   key: string;
   icon: Component<{ size?: number }>;
   load: () => Promise<{ default: Component }>;

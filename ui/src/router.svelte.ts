@@ -1,24 +1,24 @@
 /**
- * Where the visitor is: what follows `#` in the address, such as `#/explore?g0=up&from=now-1h`. So each state has a link, and the
- * server needs to know of one page only.
+ * Hash router. The route is the URL fragment, such as `#/explore?q=up&from=now-1h`, so every view has a link
+ * and the server serves only one HTML page.
  */
 
-export type Query = Record<string, string | string[] | undefined>;
+export type QueryParameters = Record<string, string | string[] | undefined>;
 
-interface Place {
-  /** The first part of the path names the page. */
+interface Route {
+  /** Path segments. The first one names the page. */
   path: string[];
   query: URLSearchParams;
 }
 
-function read(): Place {
+function parseRoute(): Route {
   const [path = '', query = ''] = location.hash.replace(/^#\/?/, '').split('?', 2);
   return { path: path.split('/').map(decodeURIComponent), query: new URLSearchParams(query) };
 }
 
-let current = $state.raw(read());
+let current = $state.raw(parseRoute());
 
-export const place = {
+export const route = {
   get page() {
     return current.path[0] ?? '';
   },
@@ -30,39 +30,41 @@ export const place = {
   },
 };
 
-addEventListener('hashchange', () => (current = read()));
+addEventListener('hashchange', () => (current = parseRoute()));
 
-function set(search: URLSearchParams, query: Query): void {
+function applyParameters(search: URLSearchParams, query: QueryParameters): void {
   for (const [name, value] of Object.entries(query)) {
     search.delete(name);
-    for (const one of Array.isArray(value) ? value : [value]) if (one) search.append(name, one);
+    for (const item of Array.isArray(value) ? value : [value]) if (item) search.append(name, item);
   }
 }
 
-/** The link to a page. */
-export function link(path: string, query: Query = {}): string {
+/** Returns the link to a page. */
+export function link(path: string, query: QueryParameters = {}): string {
   const search = new URLSearchParams();
-  set(search, query);
+  applyParameters(search, query);
   const text = search.toString();
   return `#/${path}${text ? `?${text}` : ''}`;
 }
 
-export function go(path: string, query: Query = {}): void {
+export function navigate(path: string, query: QueryParameters = {}): void {
   location.hash = link(path, query);
 }
 
-/** Changes parameters of this page. The browser's button for going back skips this, unless it is a step of its own. */
-export function change(query: Query, isStep = false): void {
+/**
+ * Updates query parameters of the current page. Adds a browser history entry only if `addsHistory` is set.
+ */
+export function updateQuery(query: QueryParameters, addsHistory = false): void {
   const search = new URLSearchParams(current.query);
-  set(search, query);
+  applyParameters(search, query);
   const text = search.toString();
   const hash = `#/${current.path.map(encodeURIComponent).join('/')}${text ? `?${text}` : ''}`;
   if (hash === location.hash) return;
-  history[isStep ? 'pushState' : 'replaceState'](null, '', hash);
-  current = read();
+  history[addsHistory ? 'pushState' : 'replaceState'](null, '', hash);
+  current = parseRoute();
 }
 
-/** Prometheus's links, such as `/graph?g0.expr=up`, lead to the same question here. */
+/** Redirects Prometheus links, such as `/graph?g0.expr=up`, to the same query in Explore. */
 export function followPrometheusLink(): void {
   const query = new URLSearchParams(location.search);
   const expression = query.get('g0.expr');
@@ -70,5 +72,5 @@ export function followPrometheusLink(): void {
   const range = query.get('g0.range_input');
   const target = link('explore', { q: expression, from: range ? `now-${range}` : undefined });
   history.replaceState(null, '', new URL(`.${target}`, new URL('.', location.href)));
-  current = read();
+  current = parseRoute();
 }

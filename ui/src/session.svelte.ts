@@ -1,53 +1,53 @@
-/** Who the visitor is, and what is remembered in this browser. */
+/** Session state: the caller's identity and scopes, the selected tenant and the theme. */
 
 export type Scope = 'read' | 'write' | 'rules' | 'admin';
 
-/** What the server says about the caller. */
+/** The caller's identity, as returned by `-/whoami`. */
 interface Caller {
   name: string | null;
-  /** The tenants for which the caller has a scope; null: for all. */
+  /** The tenants for which the caller has each scope. `null` means all tenants. */
   scopes: Partial<Record<Scope, string[] | null>>;
   /** Whether the caller may change the cluster. */
   operates: boolean;
   defaultTenant: string | null;
-  /** Whether people can sign in with their company's account. */
+  /** Whether single sign-on is available. */
   canSignIn: boolean;
   version: string;
 }
 
 export type Theme = 'system' | 'light' | 'dark';
 
-const remembered = (name: string) => localStorage.getItem(`saturn.${name}`) ?? '';
+const storedSetting = (name: string) => localStorage.getItem(`saturn.${name}`) ?? '';
 
 export const session = $state({
   caller: undefined as Caller | undefined,
   /** Whether this is `saturn demo`. */
   isDemo: false,
-  /** The value of the header `Authorization`. It is forgotten when the browser closes. */
+  /** Value of the `Authorization` header. It is kept in session storage, so it ends with the browser tab. */
   credential: sessionStorage.getItem('saturn.credential') ?? '',
-  /** Empty: the one that the server takes if none is named. */
-  tenant: remembered('tenant'),
-  theme: (remembered('theme') || 'system') as Theme,
+  /** Selected tenant. If empty, the server uses its default tenant. */
+  tenant: storedSetting('tenant'),
+  theme: (storedSetting('theme') || 'system') as Theme,
 });
 
-/** Asks the server who the visitor is. */
-export async function recognise(): Promise<void> {
+/** Fetches the caller's identity and selects a tenant that the caller can access. */
+export async function loadCaller(): Promise<void> {
   const headers: Record<string, string> = session.credential ? { Authorization: session.credential } : {};
   const response = await fetch(new URL('-/whoami', new URL('.', document.baseURI)), { headers });
   if (!response.ok) throw new Error((await response.text()) || response.statusText);
   session.isDemo = response.headers.has('saturn-demo');
   session.caller = ((await response.json()) as { data: Caller }).data;
-  const own = session.caller.scopes.read ?? session.caller.scopes.write;
-  if (own && !own.includes(session.tenant)) session.tenant = own[0] ?? '';
+  const allowedTenants = session.caller.scopes.read ?? session.caller.scopes.write;
+  if (allowedTenants && !allowedTenants.includes(session.tenant)) session.tenant = allowedTenants[0] ?? '';
 }
 
-/** Takes a credential, if the server knows it. */
+/** Signs in with a credential. Returns false if the server does not accept it. */
 export async function signIn(credential: string): Promise<boolean> {
-  const before = session.credential;
+  const previous = session.credential;
   session.credential = credential;
-  await recognise();
+  await loadCaller();
   if (!session.caller?.name) {
-    session.credential = before;
+    session.credential = previous;
     return false;
   }
   sessionStorage.setItem('saturn.credential', credential);
@@ -59,14 +59,14 @@ export function signOut(): void {
   location.reload();
 }
 
-/** Whether the visitor has a scope for the tenant that is looked at. */
-export function may(scope: Scope): boolean {
+/** Returns whether the caller has the scope for the current tenant. */
+export function hasScope(scope: Scope): boolean {
   const tenants = session.caller?.scopes[scope];
   return tenants === null || (tenants?.includes(currentTenant()) ?? false);
 }
 
-/** Whether the visitor may see how the whole cluster is. */
-export function maySeeCluster(): boolean {
+/** Returns whether the caller may view the cluster status, which requires read access to all tenants. */
+export function canViewCluster(): boolean {
   return session.caller?.scopes.read === null;
 }
 
@@ -74,12 +74,12 @@ export function currentTenant(): string {
   return session.tenant || (session.caller?.defaultTenant ?? '');
 }
 
-export function chooseTenant(tenant: string): void {
+export function selectTenant(tenant: string): void {
   session.tenant = tenant;
   localStorage.setItem('saturn.tenant', tenant);
 }
 
-export function chooseTheme(theme: Theme): void {
+export function selectTheme(theme: Theme): void {
   session.theme = theme;
   localStorage.setItem('saturn.theme', theme);
   applyTheme();
@@ -93,7 +93,7 @@ const systemDark = matchMedia('(prefers-color-scheme: dark)');
 let isSystemDark = $state(systemDark.matches);
 systemDark.addEventListener('change', ({ matches }) => (isSystemDark = matches));
 
-/** Whether the page is dark now. */
+/** Returns whether the dark theme is active. */
 export function isDark(): boolean {
   return session.theme === 'system' ? isSystemDark : session.theme === 'dark';
 }

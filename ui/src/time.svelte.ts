@@ -1,8 +1,8 @@
-/** The range of time that a page shows, as people write it: `now-1h`, or a date. */
-import { change, place } from './router.svelte';
+/** The selected time range, and helpers to parse and format times and durations. */
+import { updateQuery, route } from './router.svelte';
 
-export interface Range {
-  /** In seconds. */
+export interface TimeRange {
+  /** Unix time in seconds. */
   start: number;
   end: number;
 }
@@ -18,7 +18,7 @@ const SECONDS: Record<string, number> = {
 };
 export const DEFAULT_FROM = 'now-1h';
 
-/** Reads `now`, `now-15m`, `now/d`, milliseconds, or a date. */
+/** Parses `now`, `now-15m`, `now/d`, Unix milliseconds or a date. Returns Unix seconds. */
 export function parseTime(text: string, now = Date.now() / 1000): number | undefined {
   const relative = /^now(?:([+-])(\d+)([smhdwMy]))?(?:\/([smhdwMy]))?$/.exec(text);
   if (relative) {
@@ -31,7 +31,7 @@ export function parseTime(text: string, now = Date.now() / 1000): number | undef
   return Number.isNaN(time) ? undefined : time / 1000;
 }
 
-/** The start of the day, month or the like, in the time zone of the browser. */
+/** Rounds a time down to the start of its day, month or other unit, in the browser's time zone. */
 function startOf(unit: string, time: number): number {
   const date = new Date(time * 1000);
   const [year, month, day] = [date.getFullYear(), date.getMonth(), date.getDate()];
@@ -43,7 +43,7 @@ function startOf(unit: string, time: number): number {
   return Math.floor(time / seconds) * seconds;
 }
 
-/** The seconds of a duration such as `1m30s`. */
+/** Parses a duration such as `1m30s` into seconds. */
 export function parseDuration(text: string): number | undefined {
   const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(ms|[smhdwy])/g)];
   if (parts.map((part) => part[0]).join('') !== text || text === '') return undefined;
@@ -51,8 +51,8 @@ export function parseDuration(text: string): number | undefined {
   return parts.reduce((sum, [, count, unit]) => sum + Number(count) * seconds(unit ?? 's'), 0);
 }
 
-/** A duration in its largest units: `1h30m`. */
-export function durationText(seconds: number): string {
+/** Formats a duration, such as `1h30m`. */
+export function formatDuration(seconds: number): string {
   if (seconds < 1) return `${Math.round(seconds * 1000)}ms`;
   let rest = Math.round(seconds);
   let text = '';
@@ -68,49 +68,49 @@ let now = $state(Date.now() / 1000);
 
 export const time = {
   get from() {
-    return place.query.get('from') ?? DEFAULT_FROM;
+    return route.query.get('from') ?? DEFAULT_FROM;
   },
   get to() {
-    return place.query.get('to') ?? 'now';
+    return route.query.get('to') ?? 'now';
   },
-  /** Seconds between two refreshes; 0: none. */
+  /** Refresh interval in seconds, or 0 if automatic refresh is off. */
   get refresh() {
-    return parseDuration(place.query.get('refresh') ?? '') ?? 0;
+    return parseDuration(route.query.get('refresh') ?? '') ?? 0;
   },
-  get range(): Range {
+  get range(): TimeRange {
     const [start, end] = [parseTime(this.from, now) ?? now - 3600, parseTime(this.to, now) ?? now];
     return { start, end: Math.max(end, start + 1) };
   },
 };
 
-/** Relative times count from now on. */
+/** Updates the current time, which moves relative ranges forward. */
 export function tick(): void {
   now = Date.now() / 1000;
 }
 
-// Whoever goes to another page wants to see how it is now.
+// Navigating to another page shows current data.
 addEventListener('hashchange', tick);
 
-export function showRange(from: string, to: string): void {
+export function setRange(from: string, to: string): void {
   tick();
-  change({ from, to: to === 'now' ? undefined : to }, true);
+  updateQuery({ from, to: to === 'now' ? undefined : to }, true);
 }
 
-/** Shows a range that was chosen on a graph. */
-export function zoom({ start, end }: Range): void {
-  showRange(new Date(start * 1000).toISOString(), new Date(end * 1000).toISOString());
+/** Sets the time range to a selection from a graph. */
+export function zoom({ start, end }: TimeRange): void {
+  setRange(new Date(start * 1000).toISOString(), new Date(end * 1000).toISOString());
 }
 
 const pad = (number: number) => String(number).padStart(2, '0');
 
-/** A time of the browser's zone, as its fields for dates take it, and as people read it. */
+/** Formats a time as `YYYY-MM-DD hh:mm:ss` in the browser's time zone. */
 export function localTime(seconds: number, separator = ' '): string {
   const date = new Date(seconds * 1000);
   const day = `${date.getFullYear()}-${pad(date.getMonth() + 1)}-${pad(date.getDate())}`;
   return `${day}${separator}${pad(date.getHours())}:${pad(date.getMinutes())}:${pad(date.getSeconds())}`;
 }
 
-/** How long ago something was: `5m`. */
+/** Formats the time elapsed since `time` in its largest unit, such as `5m`. */
 export function ago(time: string | number): string {
   const seconds = now - (typeof time === 'number' ? time : Date.parse(time) / 1000);
   if (seconds < 1) return 'now';
@@ -118,8 +118,8 @@ export function ago(time: string | number): string {
   return `${Math.floor(seconds / (SECONDS[unit] ?? 1))}${unit}`;
 }
 
-/** Repeats something while the page is visible. Returns the function that stops it. */
-export function poll(action: () => unknown, everyMs: number): () => void {
-  const timer = setInterval(() => document.hidden || void action(), everyMs);
+/** Calls `action` periodically while the page is visible. Returns a function that stops polling. */
+export function poll(action: () => unknown, intervalMs: number): () => void {
+  const timer = setInterval(() => document.hidden || void action(), intervalMs);
   return () => clearInterval(timer);
 }

@@ -1,6 +1,6 @@
-<!-- Says that somebody takes care: messages about the alert are not repeated meanwhile. -->
+<!-- Dialog that acknowledges an alert, which suppresses repeat notifications for a period. -->
 <script lang="ts">
-  import { post, reason } from '../api/client';
+  import { post, describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { type Alert, selectorOf } from './alerts';
@@ -9,7 +9,7 @@
   let comment = $state('');
   let by = $state('');
   let duration = $state('4h');
-  let mistake = $state('');
+  let errorMessage = $state('');
 
   async function submit(event: SubmitEvent): Promise<void> {
     event.preventDefault();
@@ -22,7 +22,7 @@
       });
       onclose();
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 </script>
@@ -36,7 +36,7 @@
     <label class="field">Your name <input bind:value={by} autocomplete="name" /></label>
     <label class="field">What you do <input bind:value={comment} /></label>
     <label class="field">For <input bind:value={duration} required /></label>
-    {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <button class="primary">Acknowledge</button>
   </form>
 </Dialog>

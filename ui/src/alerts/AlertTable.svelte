@@ -1,58 +1,65 @@
-<!-- All alerts that are active, with what can be done about them. -->
+<!-- Table of active alerts, with actions to explain, acknowledge and silence them. -->
 <script lang="ts">
   import BellOff from '@lucide/svelte/icons/bell-off';
   import CircleCheckBig from '@lucide/svelte/icons/circle-check-big';
   import HandHelping from '@lucide/svelte/icons/hand-helping';
-  import { get, reason } from '../api/client';
+  import { get, describeError } from '../api/client';
   import { type Matrix, queryRange, stepFor } from '../api/query';
-  import { inks } from '../charts/colours';
-  import { nameOf, toColumns } from '../charts/series';
-  import StateTimeline, { spansOf, type Row } from '../charts/StateTimeline.svelte';
-  import { holds } from '../components/filter';
+  import { canvasColours } from '../charts/colours';
+  import { seriesName, toColumns } from '../charts/series';
+  import StateTimeline, { spansOf, type TimelineRow } from '../charts/StateTimeline.svelte';
+  import { matchesFilter } from '../components/filter';
   import LabelTags from '../components/LabelTags.svelte';
   import Notice from '../components/Notice.svelte';
-  import Wide from '../components/ScrollArea.svelte';
-  import { may } from '../session.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
+  import { hasScope } from '../session.svelte';
   import { ago, poll, time } from '../time.svelte';
-  import { type Alert, alertsNow, areSame, groups, type Group, type HistoryEvent } from './alerts';
-  import Care from './AcknowledgeDialog.svelte';
-  import SilenceMaker from './SilenceDialog.svelte';
-  import Why from './ExplainDialog.svelte';
+  import {
+    type Alert,
+    fetchAlerts,
+    labelsEqual,
+    fetchRuleGroups,
+    type RuleGroup,
+    type HistoryEvent,
+  } from './alerts';
+  import AcknowledgeDialog from './AcknowledgeDialog.svelte';
+  import SilenceDialog from './SilenceDialog.svelte';
+  import ExplainDialog from './ExplainDialog.svelte';
 
-  interface Line {
+  interface AlertRow {
     alert: Alert;
     state: 'pending' | 'firing' | 'silenced' | 'inhibited' | 'muted';
-    care?: HistoryEvent;
+    acknowledgement?: HistoryEvent;
   }
-  const STATES = { firing: 'bad', pending: 'warn', silenced: '', inhibited: '', muted: '' };
-  const RENEW_MS = 10_000;
+  const STATE_CLASSES = { firing: 'bad', pending: 'warn', silenced: '', inhibited: '', muted: '' };
+  const POLL_INTERVAL_MS = 10_000;
 
-  let lines = $state.raw<Line[]>();
-  let rules = $state.raw<Group[]>([]);
-  let timeline = $state.raw<Row[]>([]);
+  let rows = $state.raw<AlertRow[]>();
+  let rules = $state.raw<RuleGroup[]>([]);
+  let timeline = $state.raw<TimelineRow[]>([]);
   let warnings = $state.raw<string[]>([]);
-  let mistake = $state('');
+  let errorMessage = $state('');
   let filter = $state('');
-  let chosen = $state.raw<{ what: 'silence' | 'care' | 'why'; alert: Alert }>();
+  let dialog = $state.raw<{ kind: 'silence' | 'acknowledge' | 'explain'; alert: Alert }>();
 
-  async function look(): Promise<void> {
+  async function refresh(): Promise<void> {
     try {
-      const [alerts, answer, { data }] = await Promise.all([
-        alertsNow(),
-        groups(),
+      const [alerts, response, { data }] = await Promise.all([
+        fetchAlerts(),
+        fetchRuleGroups(),
         get<{ events: HistoryEvent[] }>('api/v1/alerts/history', { limit: 2000 }),
       ]);
-      rules = answer.data.groups;
-      warnings = answer.warnings;
-      const known = alerts.map((alert) => lineOf(alert, data.events));
-      // Those that do not fire yet are known to their rules only.
+      rules = response.data.groups;
+      warnings = response.warnings;
+      const firingRows = alerts.map((alert) => toAlertRow(alert, data.events));
+      // Pending alerts are reported only by the rules API.
       const pending = rules
         .flatMap(({ rules }) => rules)
         .flatMap(({ alerts = [] }) => alerts.filter(({ state }) => state === 'pending'));
-      const early = pending.map(({ labels, annotations, activeAt }): Line => {
+      const pendingRows = pending.map(({ labels, annotations, activeAt }): AlertRow => {
         const status = { state: 'pending', silencedBy: [], inhibitedBy: [], mutedBy: [] };
         const alert = {
-          fingerprint: nameOf(labels),
+          fingerprint: seriesName(labels),
           labels,
           annotations,
           startsAt: activeAt,
@@ -62,14 +69,14 @@
         };
         return { alert, state: 'pending' };
       });
-      lines = [...known, ...early];
-      mistake = '';
+      rows = [...firingRows, ...pendingRows];
+      errorMessage = '';
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 
-  function lineOf(alert: Alert, events: HistoryEvent[]): Line {
+  function toAlertRow(alert: Alert, events: HistoryEvent[]): AlertRow {
     const { silencedBy, inhibitedBy, mutedBy } = alert.status;
     const state = silencedBy.length
       ? 'silenced'
@@ -78,48 +85,48 @@
         : mutedBy.length
           ? 'muted'
           : 'firing';
-    const care = events.find(
+    const acknowledgement = events.find(
       ({ event, labels, time }) =>
-        event === 'acknowledged' && time >= alert.startsAt && areSame(labels, alert.labels),
+        event === 'acknowledged' && time >= alert.startsAt && labelsEqual(labels, alert.labels),
     );
-    return { alert, state, care };
+    return { alert, state, acknowledgement };
   }
 
   $effect(() => {
     void time.range;
-    void look();
-    return poll(look, RENEW_MS);
+    void refresh();
+    return poll(refresh, POLL_INTERVAL_MS);
   });
 
   $effect(() => {
     const range = time.range;
-    const stop = new AbortController();
+    const controller = new AbortController();
     queryRange(
       'max without (alertstate) ((ALERTS{alertstate="firing"} * 2) or ALERTS)',
       range,
       stepFor(range, 300),
-      stop.signal,
+      controller.signal,
     ).then(
-      (answer) => (timeline = rowsOf(answer)),
+      (response) => (timeline = toTimelineRows(response)),
       () => {},
     );
-    return () => stop.abort();
+    return () => controller.abort();
   });
 
-  function rowsOf({ data, start, end, step }: Matrix): Row[] {
+  function toTimelineRows({ data, start, end, step }: Matrix): TimelineRow[] {
     const names = data.result.map(({ metric: { alertname = '', alertstate: _, __name__: __, ...rest } }) =>
-      nameOf({ __name__: alertname, ...rest }),
+      seriesName({ __name__: alertname, ...rest }),
     );
     const { times, columns } = toColumns(data.result.slice(0, 30), start, end, step, names);
-    const { bad, warn } = inks();
+    const { bad, warn } = canvasColours();
     const state = (value: number) =>
       value > 1 ? { colour: bad, text: 'firing' } : { colour: warn, text: 'pending' };
     return columns.map(({ name, values }) => ({ name, spans: spansOf(times, values, state) }));
   }
 
-  const shown = $derived(
-    (lines ?? []).filter(({ alert, state }) =>
-      holds(`${state} ${nameOf(alert.labels)} ${alert.annotations.summary ?? ''}`, filter),
+  const visibleRows = $derived(
+    (rows ?? []).filter(({ alert, state }) =>
+      matchesFilter(`${state} ${seriesName(alert.labels)} ${alert.annotations.summary ?? ''}`, filter),
     ),
   );
   const ruleOf = ({ labels }: Alert) =>
@@ -128,14 +135,14 @@
       .find(({ rule }) => rule.name === labels.alertname);
 </script>
 
-{#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+{#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
 {#each warnings as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
-{#if lines?.length}
+{#if rows?.length}
   <div class="row">
     <input bind:value={filter} placeholder="Filter" aria-label="Filter the alerts" />
-    <span class="quiet">{shown.length} of {lines.length}</span>
+    <span class="quiet">{visibleRows.length} of {rows.length}</span>
   </div>
-  <Wide label="Alerts" isCard>
+  <ScrollArea label="Alerts" isCard>
     <table>
       <thead>
         <tr>
@@ -145,13 +152,13 @@
         </tr>
       </thead>
       <tbody>
-        {#each shown as { alert, state, care } (alert.fingerprint)}
+        {#each visibleRows as { alert, state, acknowledgement } (alert.fingerprint)}
           <tr>
             <td>
-              <span class="tag {STATES[state]}">{state}</span>
-              {#if care}<div class="quiet care" title={care.detail}>
+              <span class="tag {STATE_CLASSES[state]}">{state}</span>
+              {#if acknowledgement}<div class="quiet acknowledged" title={acknowledgement.detail}>
                   <CircleCheckBig size={13} />
-                  {care.by}
+                  {acknowledgement.by}
                 </div>{/if}
             </td>
             <td>
@@ -162,14 +169,17 @@
             <td class="since" title={alert.startsAt}>{ago(alert.startsAt)}</td>
             <td>
               <div class="row actions">
-                {#if ruleOf(alert)}<button class="small" onclick={() => (chosen = { what: 'why', alert })}>
+                {#if ruleOf(alert)}<button
+                    class="small"
+                    onclick={() => (dialog = { kind: 'explain', alert })}
+                  >
                     Why?
                   </button>{/if}
-                {#if may('rules') && state !== 'pending'}
-                  <button class="small" onclick={() => (chosen = { what: 'care', alert })}>
+                {#if hasScope('rules') && state !== 'pending'}
+                  <button class="small" onclick={() => (dialog = { kind: 'acknowledge', alert })}>
                     <HandHelping size={14} /> Acknowledge
                   </button>
-                  <button class="small" onclick={() => (chosen = { what: 'silence', alert })}>
+                  <button class="small" onclick={() => (dialog = { kind: 'silence', alert })}>
                     <BellOff size={14} /> Silence
                   </button>
                 {/if}
@@ -179,8 +189,8 @@
         {/each}
       </tbody>
     </table>
-  </Wide>
-{:else if lines}
+  </ScrollArea>
+{:else if rows}
   <Notice kind="good">
     No alert fires. {rules.length
       ? ''
@@ -194,13 +204,17 @@
   </section>
 {/if}
 
-{#if chosen?.what === 'silence'}
-  <SilenceMaker labels={chosen.alert.labels} onclose={() => ((chosen = undefined), void look())} />
-{:else if chosen?.what === 'care'}
-  <Care alert={chosen.alert} onclose={() => ((chosen = undefined), void look())} />
-{:else if chosen?.what === 'why'}
-  {const found = $derived(ruleOf(chosen.alert))}
-  {#if found}<Why group={found.group} rule={found.rule.name} onclose={() => (chosen = undefined)} />{/if}
+{#if dialog?.kind === 'silence'}
+  <SilenceDialog labels={dialog.alert.labels} onclose={() => ((dialog = undefined), void refresh())} />
+{:else if dialog?.kind === 'acknowledge'}
+  <AcknowledgeDialog alert={dialog.alert} onclose={() => ((dialog = undefined), void refresh())} />
+{:else if dialog?.kind === 'explain'}
+  {const match = $derived(ruleOf(dialog.alert))}
+  {#if match}<ExplainDialog
+      group={match.group}
+      rule={match.rule.name}
+      onclose={() => (dialog = undefined)}
+    />{/if}
 {/if}
 
 <style>
@@ -214,7 +228,7 @@
     flex-wrap: nowrap;
     justify-content: flex-end;
   }
-  .care {
+  .acknowledged {
     display: flex;
     align-items: center;
     gap: 4px;

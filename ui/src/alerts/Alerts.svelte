@@ -1,4 +1,4 @@
-<!-- What is wrong, who takes care, and what happened. -->
+<!-- Alerts page, with tabs for active alerts, rules, silences, history and routing. -->
 <script lang="ts">
   import Tabs, { currentTab } from '../components/Tabs.svelte';
   import TimePicker from '../components/TimePicker.svelte';

@@ -1,76 +1,80 @@
-<!-- Makes an alert of a query, and shows when it would have fired in the last week. -->
+<!--
+  Dialog that creates an alerting rule from a query and previews when it would have fired in the last week.
+-->
 <script lang="ts">
-  import { get, reason, send } from '../api/client';
-  import { queryRange, withSteps } from '../api/query';
-  import { inks } from '../charts/colours';
+  import { get, describeError, send } from '../api/client';
+  import { queryRange, expandTimeVariables } from '../api/query';
+  import { canvasColours } from '../charts/colours';
   import { shortNames, toColumns, type Columns } from '../charts/series';
-  import StateTimeline, { type Row } from '../charts/StateTimeline.svelte';
+  import StateTimeline, { type TimelineRow } from '../charts/StateTimeline.svelte';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
-  import { go } from '../router.svelte';
-  import { durationText, parseDuration, type Range } from '../time.svelte';
-  import type { Group } from './alerts';
+  import { navigate } from '../router.svelte';
+  import { formatDuration, parseDuration, type TimeRange } from '../time.svelte';
+  import type { RuleGroup } from './alerts';
 
   let { query, onclose }: { query: string; onclose: () => void } = $props();
 
   const WEEK = 7 * 86_400;
   const STEP = 120;
-  const PAUSE_MS = 400;
-  const SHOWN = 12;
+  const DEBOUNCE_MS = 400;
+  const ROWS_MAX = 12;
 
-  // svelte-ignore state_referenced_locally (the window is about the query that it was opened for)
+  // svelte-ignore state_referenced_locally (the dialog keeps the query that it was opened with)
   const condition = /^(.*\S)\s*(>=|<=|==|!=|>|<)\s*(-?[\d.]+(?:e-?\d+)?)$/s.exec(query.trim());
   // svelte-ignore state_referenced_locally (as above)
   const operand = condition?.[1] ?? query.trim();
   let operator = $state(condition?.[2] ?? '>');
-  let limit = $state(condition?.[3] ?? '');
+  let threshold = $state(condition?.[3] ?? '');
   let duration = $state('5m');
   let name = $state('');
   let severity = $state('warning');
   let summary = $state('');
-  let mistake = $state('');
-  let preview = $state.raw<{ rows: Row[]; range: Range; times: number; seconds: number }>();
+  let errorMessage = $state('');
+  let preview = $state.raw<{ rows: TimelineRow[]; range: TimeRange; times: number; seconds: number }>();
 
-  const expression = $derived(`${withSteps(operand, 60, { start: 0, end: 3600 })} ${operator} ${limit}`);
+  const expression = $derived(
+    `${expandTimeVariables(operand, 60, { start: 0, end: 3600 })} ${operator} ${threshold}`,
+  );
 
   $effect(() => {
-    const [asked, seconds] = [expression, parseDuration(duration) ?? 0];
+    const [expr, seconds] = [expression, parseDuration(duration) ?? 0];
     preview = undefined;
-    if (limit === '') return;
-    const stop = new AbortController();
-    const timer = setTimeout(() => void look(asked, seconds, stop.signal), PAUSE_MS);
+    if (threshold === '') return;
+    const controller = new AbortController();
+    const timer = setTimeout(() => void loadPreview(expr, seconds, controller.signal), DEBOUNCE_MS);
     return () => {
       clearTimeout(timer);
-      stop.abort();
+      controller.abort();
     };
   });
 
-  async function look(asked: string, seconds: number, signal: AbortSignal): Promise<void> {
+  async function loadPreview(expr: string, seconds: number, signal: AbortSignal): Promise<void> {
     const end = Date.now() / 1000;
     const range = { start: end - WEEK, end };
     try {
-      const answer = await queryRange(asked, range, STEP, signal);
-      const series = answer.data.result;
+      const response = await queryRange(expr, range, STEP, signal);
+      const series = response.data.result;
       const names = shortNames(
         series.map(({ metric }) => metric),
         'the alert',
       );
       preview = {
         range,
-        ...firing(toColumns(series, answer.start, answer.end, answer.step, names), seconds),
+        ...firingPeriods(toColumns(series, response.start, response.end, response.step, names), seconds),
       };
-      mistake = '';
+      errorMessage = '';
     } catch (error) {
-      if (!signal.aborted) mistake = reason(error);
+      if (!signal.aborted) errorMessage = describeError(error);
     }
   }
 
-  /** The condition must hold for some time before the alert fires. */
-  function firing({ times, columns }: Columns, pending: number) {
-    const { bad } = inks();
+  /** Computes the firing periods. The condition must hold for `pending` seconds before the alert fires. */
+  function firingPeriods({ times, columns }: Columns, pending: number) {
+    const { bad } = canvasColours();
     let [count, total] = [0, 0];
     const rows = columns.map(({ name, values }) => {
-      const spans: Row['spans'] = [];
+      const spans: TimelineRow['spans'] = [];
       let since: number | undefined;
       times.forEach((time, step) => {
         if (values[step] === null) since = undefined;
@@ -92,14 +96,14 @@
   async function save(event: SubmitEvent): Promise<void> {
     event.preventDefault();
     try {
-      const { data } = await get<{ groups: Group[] }>('api/v1/rules');
+      const { data } = await get<{ groups: RuleGroup[] }>('api/v1/rules');
       if (data.groups.some((group) => group.file === 'alerts' && group.name === name)) {
-        mistake = `There is an alert ${name} already: choose another name, or change it on the page Alerts.`;
+        errorMessage = `There is an alert ${name} already: choose another name, or change it on the page Alerts.`;
         return;
       }
       const annotations = summary ? { summary } : {};
       const rule = { alert: name, expr: expression, for: duration, labels: { severity }, annotations };
-      // JSON is YAML, too.
+      // JSON is valid YAML.
       const body = JSON.stringify({ name, interval: '30s', rules: [rule] });
       await send('config/v1/rules/alerts', {
         method: 'POST',
@@ -107,9 +111,9 @@
         headers: { 'Content-Type': 'application/yaml' },
       });
       onclose();
-      go('alerts/rules');
+      navigate('alerts/rules');
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 </script>
@@ -120,11 +124,11 @@
     <div class="row">
       <label class="field">
         is <select bind:value={operator}>
-          {#each ['>', '>=', '<', '<=', '==', '!='] as one (one)}<option>{one}</option>{/each}
+          {#each ['>', '>=', '<', '<=', '==', '!='] as option (option)}<option>{option}</option>{/each}
         </select>
       </label>
       <label class="field">
-        the limit <input bind:value={limit} inputmode="decimal" required size="10" />
+        the limit <input bind:value={threshold} inputmode="decimal" required size="10" />
       </label>
       <label class="field">for <input bind:value={duration} size="6" required /></label>
       <label class="field">
@@ -134,16 +138,16 @@
       </label>
     </div>
     <section class="preview" aria-label="The last week">
-      {#if limit === ''}<p class="quiet">With a limit, you see here when the alert would have fired.</p>
+      {#if threshold === ''}<p class="quiet">With a limit, you see here when the alert would have fired.</p>
       {:else if !preview}<p class="quiet">Looking at the last week …</p>
       {:else}
         <p role="status">
           {#if preview.times}It would have fired {preview.times === 1 ? 'once' : `${preview.times} times`} in the
-            last week, for {durationText(preview.seconds)} in total.
+            last week, for {formatDuration(preview.seconds)} in total.
           {:else}It would not have fired in the last week.{/if}
         </p>
         {#if preview.rows.length}<StateTimeline
-            rows={preview.rows.slice(0, SHOWN)}
+            rows={preview.rows.slice(0, ROWS_MAX)}
             range={preview.range}
           />{/if}
       {/if}
@@ -157,7 +161,7 @@
         placeholder={'{{ $labels.instance }} is slow: {{ $value }}'}
       />
     </label>
-    {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <button class="primary">Make the alert</button>
   </form>
 </Dialog>

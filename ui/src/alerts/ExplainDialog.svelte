@@ -1,30 +1,35 @@
-<!-- Why an alert fired or not: each evaluation of its rule, with its reason. Equal ones in a row are one line. -->
+<!--
+  Dialog that explains why an alert did or did not fire. It lists each evaluation of the rule with its reason,
+  and merges consecutive inactive evaluations into one row.
+-->
 <script lang="ts">
-  import { get, reason } from '../api/client';
+  import { get, describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { localTime, time } from '../time.svelte';
-  import type { Group } from './alerts';
+  import type { RuleGroup } from './alerts';
 
-  let { group, rule, onclose }: { group: Group; rule: string; onclose: () => void } = $props();
+  let { group, rule, onclose }: { group: RuleGroup; rule: string; onclose: () => void } = $props();
 
-  interface Slot {
+  interface Evaluation {
+    /** Evaluation timestamp in milliseconds. */
     slot: number;
     series: string;
     state: string;
     value: string;
     reason: string;
   }
-  const STATES: Record<string, string> = { firing: 'bad', pending: 'warn', resolved: 'good' };
-  /** The server evaluates the rule again for each moment, so a long range takes long. */
+  const STATE_CLASSES: Record<string, string> = { firing: 'bad', pending: 'warn', resolved: 'good' };
+  /** Limit on the explained time range. The server repeats every evaluation, so a long range is slow. */
   const SECONDS_MAX = 3 * 3600;
 
-  // The list behind this window renews its objects. Only other names may begin the evaluation again.
+  // The list behind this dialog replaces its objects on refresh. Depend only on the names, so that a refresh
+  // does not repeat the request.
   const namespace = $derived(group.file);
   const groupName = $derived(group.name);
   const ruleName = $derived(rule);
 
-  const slots = $derived.by(async () => {
+  const request = $derived.by(async () => {
     const { end, start } = time.range;
     const parameters = {
       namespace,
@@ -33,46 +38,48 @@
       start: Math.max(start, end - SECONDS_MAX),
       end,
     };
-    const { data } = await get<{ slots: Slot[] }>('api/v1/alerts/why', parameters);
-    return joined(data.slots);
+    const { data } = await get<{ slots: Evaluation[] }>('api/v1/alerts/why', parameters);
+    return mergeInactive(data.slots);
   });
 
-  function joined(slots: Slot[]): (Slot & { until: number })[] {
-    const lines: (Slot & { until: number })[] = [];
-    for (const slot of slots.toSorted((a, b) => a.series.localeCompare(b.series) || a.slot - b.slot)) {
-      const last = lines.at(-1);
-      const isSame = last && last.series === slot.series && last.state === slot.state;
-      if (isSame && slot.state === 'inactive') last.until = slot.slot;
-      else lines.push({ ...slot, until: slot.slot });
+  function mergeInactive(evaluations: Evaluation[]): (Evaluation & { until: number })[] {
+    const rows: (Evaluation & { until: number })[] = [];
+    for (const evaluation of evaluations.toSorted(
+      (a, b) => a.series.localeCompare(b.series) || a.slot - b.slot,
+    )) {
+      const last = rows.at(-1);
+      const isSame = last && last.series === evaluation.series && last.state === evaluation.state;
+      if (isSame && evaluation.state === 'inactive') last.until = evaluation.slot;
+      else rows.push({ ...evaluation, until: evaluation.slot });
     }
-    return lines.sort((a, b) => b.slot - a.slot);
+    return rows.sort((a, b) => b.slot - a.slot);
   }
-  const clock = (ms: number) => localTime(ms / 1000).slice(11);
+  const formatClock = (ms: number) => localTime(ms / 1000).slice(11);
 </script>
 
 <Dialog title="Why {rule} fired, or not" isWide {onclose}>
-  {#await slots}
+  {#await request}
     <p class="quiet">Evaluating the rule again …</p>
-  {:then lines}
+  {:then rows}
     <div class="scroll lines">
       <table>
         <thead><tr><th>Time</th><th>State</th><th>Series</th><th>Reason</th></tr></thead>
         <tbody>
-          {#each lines as line (`${line.series} ${line.slot}`)}
+          {#each rows as row (`${row.series} ${row.slot}`)}
             <tr>
               <td class="mono">
-                {clock(line.slot)}{line.until > line.slot ? ` to ${clock(line.until)}` : ''}
+                {formatClock(row.slot)}{row.until > row.slot ? ` to ${formatClock(row.until)}` : ''}
               </td>
-              <td><span class="tag {STATES[line.state] ?? ''}">{line.state}</span></td>
-              <td class="mono">{line.series}</td>
-              <td>{line.reason}</td>
+              <td><span class="tag {STATE_CLASSES[row.state] ?? ''}">{row.state}</span></td>
+              <td class="mono">{row.series}</td>
+              <td>{row.reason}</td>
             </tr>
           {:else}<tr><td colspan="4">The rule had no series to look at in this time.</td></tr>{/each}
         </tbody>
       </table>
     </div>
   {:catch error}
-    <Notice kind="bad">{reason(error)}</Notice>
+    <Notice kind="bad">{describeError(error)}</Notice>
   {/await}
 </Dialog>
 

@@ -1,13 +1,13 @@
-<!-- Who is told of an alert, and when, before there is one. -->
+<!-- Routing tab: shows which receivers an alert with the given labels would notify, and when. -->
 <script lang="ts">
-  import { get, reason } from '../api/client';
+  import { get, describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
-  import { pairsIn } from './labels';
+  import { parseLabelPairs } from './labels';
 
-  let typed = $state('severity=critical');
-  let asked = $state('severity=critical');
-  const found = $derived.by(() => {
-    const label = Object.entries(pairsIn(asked)).map(([name, value]) => `${name}=${value}`);
+  let input = $state('severity=critical');
+  let submitted = $state('severity=critical');
+  const request = $derived.by(() => {
+    const label = Object.entries(parseLabelPairs(submitted)).map(([name, value]) => `${name}=${value}`);
     return get<{ receivers: string[]; timeline: string[] }>('api/v1/alerts/route', { label });
   });
 </script>
@@ -16,18 +16,18 @@
   class="row"
   onsubmit={(event) => {
     event.preventDefault();
-    asked = typed;
+    submitted = input;
   }}
 >
   <label class="row">
-    An alert with the labels <input bind:value={typed} size="44" placeholder="severity=critical team=db" />
+    An alert with the labels <input bind:value={input} size="44" placeholder="severity=critical team=db" />
   </label>
   <button class="primary">Who is told?</button>
 </form>
-{#await found}
+{#await request}
   <p class="quiet">…</p>
 {:then { data }}
-  <section class="card stack answer">
+  <section class="card stack result">
     <p>
       {#each data.receivers as receiver (receiver)}<span class="tag accent">{receiver}</span>
       {/each}
@@ -36,14 +36,14 @@
     <pre>{data.timeline.join('\n')}</pre>
   </section>
 {:catch error}
-  <Notice kind="bad">{reason(error)}</Notice>
+  <Notice kind="bad">{describeError(error)}</Notice>
 {/await}
 
 <style>
   pre {
     white-space: pre-wrap;
   }
-  .answer {
+  .result {
     padding: 14px;
   }
 </style>

@@ -1,6 +1,6 @@
-<!-- The text of a group of rules, as a rule file has it. Older versions can be taken back. -->
+<!-- Dialog that edits a rule group as YAML and can restore earlier versions. -->
 <script lang="ts">
-  import { get, reason, send } from '../api/client';
+  import { get, describeError, send } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { localTime } from '../time.svelte';
@@ -25,13 +25,13 @@ rules:
     text: string | null;
   }
 
-  // svelte-ignore state_referenced_locally (the window is about the group that it was opened for)
-  let place = $state(namespace);
+  // svelte-ignore state_referenced_locally (the dialog keeps the group that it was opened with)
+  let targetNamespace = $state(namespace);
   let text = $state('');
-  let mistake = $state('');
+  let errorMessage = $state('');
   let versions = $state.raw<Version[]>([]);
   const path = (group?: string) =>
-    `config/v1/rules/${encodeURIComponent(place)}${group ? `/${encodeURIComponent(group)}` : ''}`;
+    `config/v1/rules/${encodeURIComponent(targetNamespace)}${group ? `/${encodeURIComponent(group)}` : ''}`;
 
   async function load(): Promise<void> {
     if (!group) {
@@ -43,7 +43,7 @@ rules:
       versions = (await get<{ versions: Version[] }>('api/v1/alerting/versions', { namespace, group })).data
         .versions;
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
   void load();
@@ -53,7 +53,7 @@ rules:
       await send(path(), { method: 'POST', body: text, headers: { 'Content-Type': 'application/yaml' } });
       onclose();
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 
@@ -63,19 +63,19 @@ rules:
       await send(path(group), { method: 'DELETE' });
       onclose();
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 </script>
 
 <Dialog title={group ? `${namespace} / ${group}` : 'New group of rules'} isWide {onclose}>
   <div class="stack">
-    {#if !group}<label class="field">Namespace <input bind:value={place} /></label>{/if}
+    {#if !group}<label class="field">Namespace <input bind:value={targetNamespace} /></label>{/if}
     <label class="field">
       Rules, as in a rule file <textarea class="mono" rows="18" spellcheck="false" bind:value={text}
       ></textarea>
     </label>
-    {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <div class="row spread">
       <div class="row">
         <button class="primary" onclick={save}>Save</button>

@@ -1,60 +1,60 @@
-<!-- All groups of rules, with how they are. Their texts can be changed, as in a rule file. -->
+<!-- Rules tab: all rule groups with the state and health of their rules. -->
 <script lang="ts">
   import Pencil from '@lucide/svelte/icons/pencil';
   import Plus from '@lucide/svelte/icons/plus';
-  import { reason } from '../api/client';
+  import { describeError } from '../api/client';
   import { formatValue } from '../charts/units';
-  import { holds } from '../components/filter';
+  import { matchesFilter } from '../components/filter';
   import Notice from '../components/Notice.svelte';
-  import Wide from '../components/ScrollArea.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
   import { link } from '../router.svelte';
-  import { may } from '../session.svelte';
-  import { ago, durationText, time } from '../time.svelte';
-  import { groups, type Group } from './alerts';
+  import { hasScope } from '../session.svelte';
+  import { ago, formatDuration, time } from '../time.svelte';
+  import { fetchRuleGroups, type RuleGroup } from './alerts';
   import RuleEditor from './RuleEditor.svelte';
-  import Why from './ExplainDialog.svelte';
+  import ExplainDialog from './ExplainDialog.svelte';
 
   let filter = $state('');
   let edited = $state.raw<{ namespace: string; group?: string }>();
-  let asked = $state.raw<{ group: Group; rule: string }>();
-  let round = $state(0);
-  const found = $derived.by(() => {
-    void [time.range, round];
-    return groups();
+  let explained = $state.raw<{ group: RuleGroup; rule: string }>();
+  let reloadCount = $state(0);
+  const request = $derived.by(() => {
+    void [time.range, reloadCount];
+    return fetchRuleGroups();
   });
-  const STATES: Record<string, string> = { firing: 'bad', pending: 'warn', inactive: 'good' };
+  const STATE_CLASSES: Record<string, string> = { firing: 'bad', pending: 'warn', inactive: 'good' };
 
-  function shown(all: Group[]): Group[] {
+  function filterGroups(all: RuleGroup[]): RuleGroup[] {
     return all.flatMap((group) => {
       const rules = group.rules.filter(({ name, query }) =>
-        holds(`${group.file} ${group.name} ${name} ${query}`, filter),
+        matchesFilter(`${group.file} ${group.name} ${name} ${query}`, filter),
       );
       return rules.length ? [{ ...group, rules }] : [];
     });
   }
 </script>
 
-{#await found}
+{#await request}
   <p class="quiet">…</p>
 {:then { data, warnings }}
   <div class="row">
     <input bind:value={filter} placeholder="Filter" aria-label="Filter the rules" />
-    {#if may('rules')}<button onclick={() => (edited = { namespace: 'alerts' })}>
+    {#if hasScope('rules')}<button onclick={() => (edited = { namespace: 'alerts' })}>
         <Plus size={16} /> New group
       </button>{/if}
   </div>
   {#each warnings as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
-  {#each shown(data.groups) as group (`${group.file} ${group.name}`)}
+  {#each filterGroups(data.groups) as group (`${group.file} ${group.name}`)}
     <section class="card">
       <header class="row spread">
-        <h2>{group.file} / {group.name} <span class="quiet">every {durationText(group.interval)}</span></h2>
-        {#if may('rules')}
+        <h2>{group.file} / {group.name} <span class="quiet">every {formatDuration(group.interval)}</span></h2>
+        {#if hasScope('rules')}
           <button class="small" onclick={() => (edited = { namespace: group.file, group: group.name })}>
             <Pencil size={13} /> Change
           </button>
         {/if}
       </header>
-      <Wide label="Rules">
+      <ScrollArea label="Rules">
         <table>
           <thead>
             <tr>
@@ -67,13 +67,13 @@
             {#each group.rules as rule, index (index)}
               <tr>
                 <td>
-                  <span class="tag {rule.health === 'err' ? 'bad' : (STATES[rule.state ?? ''] ?? '')}">
+                  <span class="tag {rule.health === 'err' ? 'bad' : (STATE_CLASSES[rule.state ?? ''] ?? '')}">
                     {rule.health === 'err' ? 'error' : (rule.state ?? 'recording')}
                   </span>
                 </td>
                 <td>
                   <b>{rule.name}</b>{#if rule.duration}<div class="quiet">
-                      for {durationText(rule.duration)}
+                      for {formatDuration(rule.duration)}
                     </div>{/if}
                 </td>
                 <td class="mono query">
@@ -90,7 +90,7 @@
                 <td>
                   {#if rule.type === 'alerting'}<button
                       class="small"
-                      onclick={() => (asked = { group, rule: rule.name })}
+                      onclick={() => (explained = { group, rule: rule.name })}
                     >
                       Why?
                     </button>{/if}
@@ -99,7 +99,7 @@
             {/each}
           </tbody>
         </table>
-      </Wide>
+      </ScrollArea>
     </section>
   {:else}
     <Notice>
@@ -108,10 +108,10 @@
     </Notice>
   {/each}
 {:catch error}
-  <Notice kind="bad">{reason(error)}</Notice>
+  <Notice kind="bad">{describeError(error)}</Notice>
 {/await}
-{#if edited}<RuleEditor {...edited} onclose={() => ((edited = undefined), (round += 1))} />{/if}
-{#if asked}<Why {...asked} onclose={() => (asked = undefined)} />{/if}
+{#if edited}<RuleEditor {...edited} onclose={() => ((edited = undefined), (reloadCount += 1))} />{/if}
+{#if explained}<ExplainDialog {...explained} onclose={() => (explained = undefined)} />{/if}
 
 <style>
   header {

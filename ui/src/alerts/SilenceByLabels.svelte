@@ -1,8 +1,8 @@
-<!-- Silences alerts that do not fire yet, before planned work for example. -->
+<!-- Dialog that silences alerts by label before they fire, for example ahead of maintenance. -->
 <script lang="ts">
   import Dialog from '../components/Dialog.svelte';
-  import SilenceMaker from './SilenceDialog.svelte';
-  import { pairsIn } from './labels';
+  import SilenceDialog from './SilenceDialog.svelte';
+  import { parseLabelPairs } from './labels';
 
   let { onclose }: { onclose: () => void } = $props();
   let text = $state('');
@@ -10,14 +10,14 @@
 </script>
 
 {#if labels}
-  <SilenceMaker {labels} {onclose} />
+  <SilenceDialog {labels} {onclose} />
 {:else}
   <Dialog title="Silence" onclose={() => labels || onclose()}>
     <form
       class="stack"
       onsubmit={(event) => {
         event.preventDefault();
-        labels = pairsIn(text);
+        labels = parseLabelPairs(text);
       }}
     >
       <label class="field">

@@ -1,44 +1,44 @@
-<!-- Silences alerts for a time, and says first which ones. -->
+<!-- Dialog that creates a silence and previews the alerts that it matches. -->
 <script lang="ts">
-  import { reason } from '../api/client';
-  import { nameOf, type Labels } from '../charts/series';
+  import { describeError } from '../api/client';
+  import { seriesName, type Labels } from '../charts/series';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { parseDuration } from '../time.svelte';
-  import { type Alert, alertsNow, isMatched, type Matcher, silence } from './alerts';
+  import { type Alert, fetchAlerts, matchesAll, type Matcher, createSilence } from './alerts';
 
   let { labels, onclose }: { labels: Labels; onclose: () => void } = $props();
 
-  // svelte-ignore state_referenced_locally (the window is about the alert that it was opened for)
-  let chosen = $state(Object.entries(labels).map(([name, value]) => ({ name, value, isWanted: true })));
+  // svelte-ignore state_referenced_locally (the dialog keeps the labels that it was opened with)
+  let candidates = $state(Object.entries(labels).map(([name, value]) => ({ name, value, isSelected: true })));
   let duration = $state('2h');
   let comment = $state('');
-  let mistake = $state('');
+  let errorMessage = $state('');
   let alerts = $state.raw<Alert[]>([]);
   const matchers = $derived(
-    chosen
-      .filter(({ isWanted }) => isWanted)
+    candidates
+      .filter(({ isSelected }) => isSelected)
       .map(({ name, value }): Matcher => ({ name, value, isRegex: false, isEqual: true })),
   );
-  const affected = $derived(alerts.filter((alert) => isMatched(alert.labels, matchers)));
+  const affected = $derived(alerts.filter((alert) => matchesAll(alert.labels, matchers)));
 
-  alertsNow().then(
-    (found) => (alerts = found),
-    (error) => (mistake = reason(error)),
+  fetchAlerts().then(
+    (loaded) => (alerts = loaded),
+    (error) => (errorMessage = describeError(error)),
   );
 
   async function submit(event: SubmitEvent): Promise<void> {
     event.preventDefault();
     const seconds = parseDuration(duration);
     if (!seconds) {
-      mistake = `${duration} is no duration: expected something like 30m, 2h or 1d.`;
+      errorMessage = `${duration} is no duration: expected something like 30m, 2h or 1d.`;
       return;
     }
     try {
-      await silence(matchers, seconds, comment);
+      await createSilence(matchers, seconds, comment);
       onclose();
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 </script>
@@ -47,9 +47,9 @@
   <form class="stack" onsubmit={submit}>
     <fieldset>
       <legend>Alerts with these labels</legend>
-      {#each chosen as matcher (matcher.name)}
+      {#each candidates as matcher (matcher.name)}
         <label class="row">
-          <input type="checkbox" bind:checked={matcher.isWanted} />
+          <input type="checkbox" bind:checked={matcher.isSelected} />
           <span class="mono">{matcher.name}="{matcher.value}"</span>
         </label>
       {/each}
@@ -62,7 +62,7 @@
     <label class="field">
       Why <input bind:value={comment} required placeholder="Planned work on the database" />
     </label>
-    {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <div>
       <p class="quiet" role="status">
         {affected.length === 1
@@ -71,7 +71,7 @@
       </p>
       <ul>
         {#each affected.slice(0, 8) as alert (alert.fingerprint)}<li class="mono">
-            {nameOf(alert.labels)}
+            {seriesName(alert.labels)}
           </li>{/each}
       </ul>
     </div>

@@ -1,46 +1,47 @@
+<!-- Silences tab: lists, creates and expires silences. -->
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
-  import { reason, sendJson } from '../api/client';
+  import { describeError, sendJson } from '../api/client';
   import Notice from '../components/Notice.svelte';
-  import Wide from '../components/ScrollArea.svelte';
-  import { may } from '../session.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
+  import { hasScope } from '../session.svelte';
   import { localTime } from '../time.svelte';
-  import { matcherText, silences } from './alerts';
+  import { formatMatcher, fetchSilences } from './alerts';
   import SilenceByLabels from './SilenceByLabels.svelte';
 
-  let round = $state(0);
-  let mistake = $state('');
-  let isMaking = $state(false);
+  let reloadCount = $state(0);
+  let errorMessage = $state('');
+  let isCreating = $state(false);
   const ORDER = { active: 0, pending: 1, expired: 2 };
-  const found = $derived.by(() => {
-    void round;
-    return silences().then((all) =>
+  const request = $derived.by(() => {
+    void reloadCount;
+    return fetchSilences().then((all) =>
       all.sort(
         (a, b) => ORDER[a.status.state] - ORDER[b.status.state] || b.startsAt.localeCompare(a.startsAt),
       ),
     );
   });
 
-  async function end(id: string): Promise<void> {
+  async function expire(id: string): Promise<void> {
     try {
       await sendJson('DELETE', `api/v2/silence/${id}`);
-      round += 1;
+      reloadCount += 1;
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
-  const clock = (time: string) => localTime(Date.parse(time) / 1000).slice(0, 16);
+  const formatMinute = (time: string) => localTime(Date.parse(time) / 1000).slice(0, 16);
 </script>
 
-{#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
-{#if may('rules')}<div>
-    <button onclick={() => (isMaking = true)}><Plus size={16} /> New silence</button>
+{#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+{#if hasScope('rules')}<div>
+    <button onclick={() => (isCreating = true)}><Plus size={16} /> New silence</button>
   </div>{/if}
-{#await found}
+{#await request}
   <p class="quiet">…</p>
 {:then all}
   {#if all.length}
-    <Wide label="Silences" isCard>
+    <ScrollArea label="Silences" isCard>
       <table>
         <thead>
           <tr>
@@ -53,15 +54,18 @@
           {#each all as { id, status, matchers, comment, createdBy, startsAt, endsAt } (id)}
             <tr>
               <td><span class="tag {status.state === 'active' ? 'accent' : ''}">{status.state}</span></td>
-              <td class="mono">{matchers.map(matcherText).join(', ')}</td>
+              <td class="mono">{matchers.map(formatMatcher).join(', ')}</td>
               <td>
                 {comment}
                 <div class="quiet">{createdBy}</div>
               </td>
-              <td>{clock(startsAt)}</td>
-              <td>{clock(endsAt)}</td>
+              <td>{formatMinute(startsAt)}</td>
+              <td>{formatMinute(endsAt)}</td>
               <td>
-                {#if status.state !== 'expired' && may('rules')}<button class="small" onclick={() => end(id)}>
+                {#if status.state !== 'expired' && hasScope('rules')}<button
+                    class="small"
+                    onclick={() => expire(id)}
+                  >
                     End
                   </button>{/if}
               </td>
@@ -69,9 +73,9 @@
           {/each}
         </tbody>
       </table>
-    </Wide>
+    </ScrollArea>
   {:else}<Notice>Nothing is silenced. The button Silence beside an alert does that.</Notice>{/if}
 {:catch error}
-  <Notice kind="bad">{reason(error)}</Notice>
+  <Notice kind="bad">{describeError(error)}</Notice>
 {/await}
-{#if isMaking}<SilenceByLabels onclose={() => ((isMaking = false), (round += 1))} />{/if}
+{#if isCreating}<SilenceByLabels onclose={() => ((isCreating = false), (reloadCount += 1))} />{/if}

@@ -1,9 +1,9 @@
-/** Alerts, silences and rules, as the server has them. */
+/** Types and API calls for alerts, silences and rules. */
 import { get, sendJson } from '../api/client';
 import type { Labels } from '../charts/series';
 import { session } from '../session.svelte';
 
-/** An alert as Alertmanager's API has it. */
+/** An alert in the format of the Alertmanager API. */
 export interface Alert {
   fingerprint: string;
   labels: Labels;
@@ -31,7 +31,7 @@ export interface Silence {
   status: { state: 'active' | 'pending' | 'expired' };
 }
 
-/** An alert as its rule knows it: it may not fire yet. */
+/** An alert as reported by its rule. It may still be pending. */
 export interface ActiveAlert {
   labels: Labels;
   annotations: Labels;
@@ -54,7 +54,7 @@ export interface Rule {
   lastEvaluation: string;
 }
 
-export interface Group {
+export interface RuleGroup {
   name: string;
   file: string;
   interval: number;
@@ -69,19 +69,19 @@ export interface HistoryEvent {
   detail: string;
 }
 
-export const alertsNow = () => sendJson<Alert[]>('GET', 'api/v2/alerts');
-export const silences = () => sendJson<Silence[]>('GET', 'api/v2/silences');
-export const activeAlerts = () => get<{ alerts: ActiveAlert[] }>('api/v1/alerts');
-export const groups = () => get<{ groups: Group[] }>('api/v1/rules');
+export const fetchAlerts = () => sendJson<Alert[]>('GET', 'api/v2/alerts');
+export const fetchSilences = () => sendJson<Silence[]>('GET', 'api/v2/silences');
+export const fetchActiveAlerts = () => get<{ alerts: ActiveAlert[] }>('api/v1/alerts');
+export const fetchRuleGroups = () => get<{ groups: RuleGroup[] }>('api/v1/rules');
 
-export function silence(matchers: Matcher[], seconds: number, comment: string): Promise<unknown> {
+export function createSilence(matchers: Matcher[], seconds: number, comment: string): Promise<unknown> {
   const [start, end] = [new Date(), new Date(Date.now() + seconds * 1000)];
   const createdBy = session.caller?.name ?? '';
   return sendJson('POST', 'api/v2/silences', { matchers, startsAt: start, endsAt: end, createdBy, comment });
 }
 
-/** Whether a silence with these matchers would be about an alert. */
-export function isMatched(labels: Labels, matchers: Matcher[]): boolean {
+/** Returns whether the labels satisfy all matchers of a silence. */
+export function matchesAll(labels: Labels, matchers: Matcher[]): boolean {
   return matchers.every(({ name, value, isRegex, isEqual }) => {
     const actual = labels[name] ?? '';
     const matches = isRegex ? new RegExp(`^(?:${value})$`).test(actual) : actual === value;
@@ -89,8 +89,8 @@ export function isMatched(labels: Labels, matchers: Matcher[]): boolean {
   });
 }
 
-/** The matcher as PromQL writes it. */
-export function matcherText({ name, value, isRegex, isEqual }: Matcher): string {
+/** Formats a matcher in PromQL syntax. */
+export function formatMatcher({ name, value, isRegex, isEqual }: Matcher): string {
   return `${name}${isEqual ? '=' : '!'}${isRegex ? '~' : isEqual ? '' : '='}${JSON.stringify(value)}`;
 }
 
@@ -99,8 +99,8 @@ export const selectorOf = (labels: Labels) =>
     .map(([name, value]) => `${name}=${JSON.stringify(value)}`)
     .join(',')}}`;
 
-/** Whether two sets of labels are the same. */
-export function areSame(a: Labels, b: Labels): boolean {
+/** Returns whether two label sets are equal. */
+export function labelsEqual(a: Labels, b: Labels): boolean {
   const names = Object.keys(a);
   return names.length === Object.keys(b).length && names.every((name) => a[name] === b[name]);
 }

@@ -1,19 +1,26 @@
-/** What happened besides, such as deployments. */
-import type { Mark } from '../charts/options';
-import type { Range } from '../time.svelte';
+/** Fetches graph annotations, such as deployments. */
+import type { Annotation } from '../charts/options';
+import type { TimeRange } from '../time.svelte';
 import { get } from './client';
 
-interface Event {
+interface AnnotationEvent {
   time: string;
   detail: string;
 }
 
-export async function marksWithin({ start, end }: Range, signal?: AbortSignal): Promise<Mark[]> {
+export async function fetchAnnotations(
+  { start, end }: TimeRange,
+  signal?: AbortSignal,
+): Promise<Annotation[]> {
   try {
-    const { data } = await get<{ events: Event[] }>('api/v1/marks', { start, end, limit: 100 }, signal);
+    const { data } = await get<{ events: AnnotationEvent[] }>(
+      'api/v1/marks',
+      { start, end, limit: 100 },
+      signal,
+    );
     return data.events.map(({ time, detail }) => ({ time: Date.parse(time) / 1000, text: detail }));
   } catch {
-    // A graph is worth showing without them.
+    // Annotations are optional: the graph is still useful without them.
     return [];
   }
 }

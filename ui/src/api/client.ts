@@ -1,25 +1,25 @@
-/** Asks the server, as the caller that the visitor has signed in as, and for the tenant that is looked at. */
+/** HTTP client for the Saturn API. It adds the session's credential and tenant to every request. */
 import { session } from '../session.svelte';
 
-/** An answer with what the server says about it. */
-export interface Answer<T> {
+/** Response data with its warnings and trace. */
+export interface ApiResponse<T> {
   data: T;
-  /** What may be wrong with the data. */
+  /** Warnings from the server about the data. */
   warnings: string[];
-  /** Whether samples may be missing because nodes gave no answer. */
+  /** Whether samples may be missing because some nodes did not respond. */
   isIncomplete: boolean;
   trace?: Span;
 }
 
-/** Where the time of a query went. */
+/** A span of a query trace. */
 export interface Span {
   message: string;
   duration_msec: number;
   children?: Span[];
 }
 
-/** The server refused, or did not answer. */
-export class Refusal extends Error {
+/** A failed request. The status is 0 if the server did not respond. */
+export class ApiError extends Error {
   constructor(
     readonly status: number,
     message: string,
@@ -28,23 +28,23 @@ export class Refusal extends Error {
   }
 }
 
-/** A line of an answer to a search. */
-export interface Line {
+/** One line of a search response. */
+export interface SearchLine {
   results?: { name?: string; value?: string }[];
 }
 
 export type Parameters = Record<string, string | number | string[] | undefined>;
 
-function form(parameters: Parameters): URLSearchParams {
+function encodeForm(parameters: Parameters): URLSearchParams {
   const form = new URLSearchParams();
   for (const [name, value] of Object.entries(parameters)) {
     if (value === undefined) continue;
-    for (const one of Array.isArray(value) ? value : [value]) form.append(name, String(one));
+    for (const item of Array.isArray(value) ? value : [value]) form.append(name, String(item));
   }
   return form;
 }
 
-/** Sends a request. Paths are relative to the page, which may lie below a path of a proxy. */
+/** Sends a request. Paths are relative to the page, so they work behind a proxy with a path prefix. */
 export async function send(path: string, options: RequestInit = {}): Promise<Response> {
   const headers = new Headers(options.headers);
   if (session.tenant) headers.set('X-Scope-OrgID', session.tenant);
@@ -54,14 +54,14 @@ export async function send(path: string, options: RequestInit = {}): Promise<Res
     response = await fetch(new URL(path, new URL('.', document.baseURI)), { ...options, headers });
   } catch (error) {
     if (error instanceof DOMException && error.name === 'AbortError') throw error;
-    throw new Refusal(0, 'Saturn does not answer. Is the server still running?');
+    throw new ApiError(0, 'Saturn does not answer. Is the server still running?');
   }
   if (response.ok) return response;
   const text = await response.text();
-  throw new Refusal(response.status, messageIn(text) || `${response.status} ${response.statusText}`);
+  throw new ApiError(response.status, parseErrorMessage(text) || `${response.status} ${response.statusText}`);
 }
 
-function messageIn(text: string): string {
+function parseErrorMessage(text: string): string {
   try {
     const body: unknown = JSON.parse(text);
     if (typeof body === 'string') return body;
@@ -72,42 +72,46 @@ function messageIn(text: string): string {
   }
 }
 
-async function read<T>(response: Response): Promise<Answer<T>> {
+async function parseResponse<T>(response: Response): Promise<ApiResponse<T>> {
   const body = (await response.json()) as { data: T; warnings?: string[]; trace?: Span };
-  // The server lets nobody keep an answer in which samples may be missing.
+  // The server forbids caching of responses in which samples may be missing.
   const isIncomplete = response.headers.get('cache-control') === 'no-store';
   return { data: body.data, warnings: body.warnings ?? [], isIncomplete, trace: body.trace };
 }
 
-/** Reads something in the envelope of Prometheus's API. */
+/** Sends a GET request and unwraps the Prometheus API envelope. */
 export async function get<T>(
   path: string,
   parameters: Parameters = {},
   signal?: AbortSignal,
-): Promise<Answer<T>> {
-  const query = form(parameters).toString();
-  return read(await send(query ? `${path}?${query}` : path, { signal }));
+): Promise<ApiResponse<T>> {
+  const query = encodeForm(parameters).toString();
+  return parseResponse(await send(query ? `${path}?${query}` : path, { signal }));
 }
 
-/** Reads an answer of several lines, each of which is JSON. */
-export async function getLines(path: string, parameters: Parameters, signal?: AbortSignal): Promise<Line[]> {
-  const text = await (await send(`${path}?${form(parameters)}`, { signal })).text();
+/** Sends a GET request and parses the response as newline-delimited JSON. */
+export async function getLines(
+  path: string,
+  parameters: Parameters,
+  signal?: AbortSignal,
+): Promise<SearchLine[]> {
+  const text = await (await send(`${path}?${encodeForm(parameters)}`, { signal })).text();
   return text
     .trim()
     .split('\n')
-    .map((line) => JSON.parse(line) as Line);
+    .map((line) => JSON.parse(line) as SearchLine);
 }
 
-/** The same, with parameters that may be long. */
+/** Like `get`, but sends the parameters as a form body, so they may be long. */
 export async function post<T>(
   path: string,
   parameters: Parameters = {},
   signal?: AbortSignal,
-): Promise<Answer<T>> {
-  return read(await send(path, { method: 'POST', body: form(parameters), signal }));
+): Promise<ApiResponse<T>> {
+  return parseResponse(await send(path, { method: 'POST', body: encodeForm(parameters), signal }));
 }
 
-/** Sends JSON to Alertmanager's API and the like, and returns what it answers. */
+/** Sends a JSON request, for example to the Alertmanager API, and returns the parsed response. */
 export async function sendJson<T>(method: string, path: string, body?: unknown): Promise<T> {
   const headers = { 'Content-Type': 'application/json' };
   const response = await send(path, {
@@ -119,7 +123,7 @@ export async function sendJson<T>(method: string, path: string, body?: unknown):
   return (text ? JSON.parse(text) : undefined) as T;
 }
 
-/** What to show of an error. */
-export function reason(error: unknown): string {
+/** Returns the message to display for an error. */
+export function describeError(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }

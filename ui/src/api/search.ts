@@ -1,37 +1,48 @@
-/** Finds names by a part of them. The server searches: there may be a million. */
+/** Searches metric names, label names and label values on the server, since there may be a million. */
 import { get, getLines, type Parameters } from './client';
 
-type What = 'metric_names' | 'label_names' | 'label_values';
-const RESULTS = 100;
-/** Only texts that hold what is typed: the server need not look at all of them. */
-const HOLDS = { fuzz_threshold: 100 };
-const PAST = 3600;
+type SearchTarget = 'metric_names' | 'label_names' | 'label_values';
+const RESULTS_MAX = 100;
+/** Restricts a search to substring matches, which the server finds without scanning all names. */
+const SUBSTRING_ONLY = { fuzz_threshold: 100 };
+const LOOKBACK_SECONDS = 3600;
 
-async function ask(what: What, text: string, more: Parameters, signal?: AbortSignal): Promise<string[]> {
+async function requestMatches(
+  target: SearchTarget,
+  text: string,
+  parameters: Parameters,
+  signal?: AbortSignal,
+): Promise<string[]> {
   const lines = await getLines(
-    `api/v1/search/${what}`,
-    { 'search[]': text, limit: RESULTS, sort_by: 'score', ...more },
+    `api/v1/search/${target}`,
+    { 'search[]': text, limit: RESULTS_MAX, sort_by: 'score', ...parameters },
     signal,
   );
   return lines.flatMap(({ results = [] }) => results.map(({ name, value }) => name ?? value ?? ''));
 }
 
-/** Any names of the last hour. */
-async function some(what: What, { label, ...more }: Parameters, signal?: AbortSignal): Promise<string[]> {
-  const name = what === 'metric_names' ? '__name__' : String(label);
-  const path = what === 'label_names' ? 'api/v1/labels' : `api/v1/label/${encodeURIComponent(name)}/values`;
-  const start = Math.floor(Date.now() / 1000) - PAST;
-  return (await get<string[]>(path, { ...more, start, limit: RESULTS }, signal)).data;
-}
-
-/** The best matches first. If nothing holds the text, what is like it. */
-export async function search(
-  what: What,
-  text: string,
-  more: Parameters = {},
+/** Returns an arbitrary selection of names from the last hour. */
+async function listRecent(
+  target: SearchTarget,
+  { label, ...parameters }: Parameters,
   signal?: AbortSignal,
 ): Promise<string[]> {
-  if (!text) return some(what, more, signal);
-  const found = await ask(what, text, { ...more, ...HOLDS }, signal);
-  return found.length ? found : ask(what, text, { ...more, case_sensitive: 'false' }, signal);
+  const name = target === 'metric_names' ? '__name__' : String(label);
+  const path = target === 'label_names' ? 'api/v1/labels' : `api/v1/label/${encodeURIComponent(name)}/values`;
+  const start = Math.floor(Date.now() / 1000) - LOOKBACK_SECONDS;
+  return (await get<string[]>(path, { ...parameters, start, limit: RESULTS_MAX }, signal)).data;
+}
+
+/** Returns the best matches first. Falls back to fuzzy matching if no name contains `text`. */
+export async function search(
+  target: SearchTarget,
+  text: string,
+  parameters: Parameters = {},
+  signal?: AbortSignal,
+): Promise<string[]> {
+  if (!text) return listRecent(target, parameters, signal);
+  const matches = await requestMatches(target, text, { ...parameters, ...SUBSTRING_ONLY }, signal);
+  return matches.length
+    ? matches
+    : requestMatches(target, text, { ...parameters, case_sensitive: 'false' }, signal);
 }

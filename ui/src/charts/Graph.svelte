@@ -1,66 +1,66 @@
-<!-- Lines over time, with a legend that is a table of their values. A drag over the graph zooms in. -->
+<!-- Time series graph with a legend. Dragging over the graph zooms in. -->
 <script lang="ts">
   import uPlot from 'uplot';
   import 'uplot/dist/uPlot.min.css';
-  import { localTime, type Range } from '../time.svelte';
-  import AtCursor from './Tooltip.svelte';
+  import { localTime, type TimeRange } from '../time.svelte';
+  import Tooltip from './Tooltip.svelte';
   import Legend from './Legend.svelte';
-  import { drawnValues, lookOf, plotOptions, type Look } from './options';
+  import { stackedValues, seriesStyle, plotOptions, type GraphOptions } from './options';
   import type { Columns } from './series';
   import { formatValue } from './units';
 
   interface Props {
     data: Columns;
-    look?: Look;
-    /** In pixels; without, it takes the room that there is. */
+    options?: GraphOptions;
+    /** Height in pixels. By default, the graph fills the available space. */
     height?: number;
     legend?: 'table' | 'list' | 'none';
-    onzoom?: (range: Range) => void;
+    onzoom?: (range: TimeRange) => void;
   }
-  let { data, look = {}, height, legend = 'table', onzoom }: Props = $props();
+  let { data, options = {}, height, legend = 'table', onzoom }: Props = $props();
 
-  const SHOWN_AT_CURSOR = 12;
-  /** How near the cursor must be to what happened, in pixels. */
-  const NEAR = 8;
+  const TOOLTIP_ROWS_MAX = 12;
+  /** Maximum distance in pixels between the cursor and an annotation that the tooltip shows. */
+  const ANNOTATION_DISTANCE_MAX = 8;
 
-  let frame: HTMLDivElement;
+  let container: HTMLDivElement;
   let width = $state(0);
-  let room = $state(0);
-  /** The columns that the visitor wants to see; none: all of them. */
-  let chosen = $state<Set<number>>(new Set());
-  const isShown = (index: number) => chosen.size === 0 || chosen.has(index);
+  let availableHeight = $state(0);
+  /** Indexes of the series selected in the legend. If empty, all series are shown. */
+  let selected = $state<Set<number>>(new Set());
+  const isShown = (index: number) => selected.size === 0 || selected.has(index);
 
   interface Cursor {
     left: number;
     step: number;
     rows: { index: number; value: number; isNearest: boolean }[];
-    more: number;
-    marks: string[];
+    omitted: number;
+    annotations: string[];
   }
   let cursor = $state<Cursor>();
 
   $effect(() => {
-    const size = { width, height: height ?? room };
+    const size = { width, height: height ?? availableHeight };
     if (width === 0 || size.height === 0) return;
-    let began: number | undefined = performance.now();
+    let startedAt: number | undefined = performance.now();
     const ondraw = () => {
-      if (began !== undefined) performance.measure('draw a graph', { start: began });
-      began = undefined;
+      if (startedAt !== undefined) performance.measure('draw a graph', { start: startedAt });
+      startedAt = undefined;
     };
-    const values = drawnValues(data.columns, look, isShown);
-    const made = new uPlot(
-      plotOptions(data, look, size, { onzoom, oncursor: follow, ondraw }),
+    const values = stackedValues(data.columns, options, isShown);
+    const chart = new uPlot(
+      plotOptions(data, options, size, { onzoom, oncursor: updateTooltip, ondraw }),
       [data.times, ...values] as uPlot.AlignedData,
-      frame,
+      container,
     );
     data.columns.forEach((_, index) => {
-      if (!isShown(index)) made.setSeries(index + 1, { show: false });
+      if (!isShown(index)) chart.setSeries(index + 1, { show: false });
     });
-    return () => made.destroy();
+    return () => chart.destroy();
   });
 
-  /** Lists the values at the cursor, the largest first. */
-  function follow(plot: uPlot): void {
+  /** Updates the tooltip with the values at the cursor, largest first. */
+  function updateTooltip(plot: uPlot): void {
     const { left = -1, top = 0, idx: step } = plot.cursor;
     if (left < 0 || step === null || step === undefined) {
       cursor = undefined;
@@ -70,7 +70,7 @@
       const value = values[step];
       if (value === null || value === undefined || !isShown(index)) return [];
       const drawn = plot.data[index + 1]?.[step] ?? value;
-      const y = plot.valToPos(drawn, look.columns?.[index]?.isRight ? 'right' : 'y');
+      const y = plot.valToPos(drawn, options.columns?.[index]?.isRight ? 'right' : 'y');
       return [{ index, value, distance: Math.abs(y - top) }];
     });
     const nearest = rows.reduce(
@@ -78,25 +78,30 @@
       rows[0] ?? { index: -1, distance: 0 },
     );
     rows.sort((a, b) => b.value - a.value);
-    let shown = rows.slice(0, SHOWN_AT_CURSOR);
+    let shown = rows.slice(0, TOOLTIP_ROWS_MAX);
     const row = rows.find(({ index }) => index === nearest.index);
     if (row && !shown.includes(row)) shown = [...shown.slice(0, -1), row];
-    const marks = (look.marks ?? []).filter(({ time }) => Math.abs(plot.valToPos(time, 'x') - left) < NEAR);
+    const annotations = (options.annotations ?? []).filter(
+      ({ time }) => Math.abs(plot.valToPos(time, 'x') - left) < ANNOTATION_DISTANCE_MAX,
+    );
     cursor = {
       left: left + plot.bbox.left / devicePixelRatio,
       step,
       rows: shown.map(({ index, value }) => ({ index, value, isNearest: index === nearest.index })),
-      more: rows.length - shown.length,
-      marks: marks.map(({ time, text }) => `${localTime(time)} ${text}`),
+      omitted: rows.length - shown.length,
+      annotations: annotations.map(({ time, text }) => `${localTime(time)} ${text}`),
     };
   }
 
-  /** Shows only one column, or all again. With a key held down, one more. */
-  function choose(index: number, isMore: boolean): void {
-    const next = new Set(isMore ? chosen : []);
-    if (chosen.has(index) && (isMore || chosen.size === 1)) next.delete(index);
+  /**
+   * Shows only the given series, or all series if it was the only one. `isAdditive` toggles it in the
+   * selection.
+   */
+  function selectSeries(index: number, isAdditive: boolean): void {
+    const next = new Set(isAdditive ? selected : []);
+    if (selected.has(index) && (isAdditive || selected.size === 1)) next.delete(index);
     else next.add(index);
-    chosen = next;
+    selected = next;
   }
 </script>
 
@@ -104,30 +109,30 @@
   <div
     class="plot"
     style:flex={height === undefined ? undefined : `0 0 ${height}px`}
-    bind:this={frame}
-    bind:clientHeight={room}
+    bind:this={container}
+    bind:clientHeight={availableHeight}
     role="img"
     aria-label="Graph of {data.columns.length} series. {legend === 'none'
       ? ''
       : 'Their values are in the table below.'}"
   >
     {#if cursor}
-      <AtCursor left={cursor.left} {width}>
+      <Tooltip left={cursor.left} {width}>
         <div class="quiet">{localTime(data.times[cursor.step] ?? 0)}</div>
-        {#each cursor.marks as mark (mark)}<div class="mark">{mark}</div>{/each}
+        {#each cursor.annotations as annotation (annotation)}<div class="annotation">{annotation}</div>{/each}
         {#each cursor.rows as { index, value, isNearest } (index)}
           <div class={['value', { nearest: isNearest }]}>
-            <i style:background={lookOf(look, index).colour}></i>
+            <i style:background={seriesStyle(options, index).colour}></i>
             <span>{data.columns[index]?.name}</span>
-            <b>{formatValue(value, look.columns?.[index]?.unit ?? look.unit, look.decimals)}</b>
+            <b>{formatValue(value, options.columns?.[index]?.unit ?? options.unit, options.decimals)}</b>
           </div>
         {/each}
-        {#if cursor.more > 0}<div class="quiet">and {cursor.more} more</div>{/if}
-      </AtCursor>
+        {#if cursor.omitted > 0}<div class="quiet">and {cursor.omitted} more</div>{/if}
+      </Tooltip>
     {/if}
   </div>
   {#if legend !== 'none'}
-    <Legend {data} {look} kind={legend} {chosen} onchoose={choose} />
+    <Legend {data} {options} kind={legend} {selected} onselect={selectSeries} />
   {/if}
 </div>
 
@@ -168,7 +173,7 @@
   .nearest b {
     font-weight: 700;
   }
-  .mark {
+  .annotation {
     color: var(--warn);
   }
   i {

@@ -1,43 +1,45 @@
-<!-- How many were in which range over time: the darker, or in the dark the lighter, the more. -->
+<!-- Heatmap of bucket counts over time. Higher counts are darker, or lighter in the dark theme. -->
 <script lang="ts">
   import uPlot from 'uplot';
   import 'uplot/dist/uPlot.min.css';
-  import { localTime, type Range } from '../time.svelte';
-  import AtCursor from './Tooltip.svelte';
-  import { heatOf } from './colours';
+  import { localTime, type TimeRange } from '../time.svelte';
+  import Tooltip from './Tooltip.svelte';
+  import { heatmapColour } from './colours';
   import { axis, timeAxis } from './options';
-  import type { Heat } from './series';
-  import { digits, formatValue } from './units';
+  import type { HeatmapData } from './series';
+  import { formatNumber, formatValue } from './units';
 
   interface Props {
-    heat: Heat;
+    heatmap: HeatmapData;
     unit?: string;
     height?: number;
-    onzoom?: (range: Range) => void;
+    onzoom?: (range: TimeRange) => void;
   }
-  let { heat, unit = '', height, onzoom }: Props = $props();
+  let { heatmap, unit = '', height, onzoom }: Props = $props();
 
-  let frame: HTMLDivElement;
+  let container: HTMLDivElement;
   let width = $state(0);
-  let room = $state(0);
+  let availableHeight = $state(0);
   let cursor = $state<{ left: number; text: string }>();
-  const most = $derived(Math.max(0, ...heat.counts.flatMap((row) => row.map((count) => count ?? 0))));
-  const bound = (index: number) => (index < 0 ? '0' : formatValue(heat.bounds[index] ?? Infinity, unit));
+  const countMax = $derived(Math.max(0, ...heatmap.counts.flatMap((row) => row.map((count) => count ?? 0))));
+  const formatBound = (index: number) =>
+    index < 0 ? '0' : formatValue(heatmap.bounds[index] ?? Infinity, unit);
 
   function paint(plot: uPlot): void {
     const { ctx, bbox } = plot;
-    const step = (heat.times[1] ?? 0) - (heat.times[0] ?? 0);
-    const cellWidth = Math.ceil((step * bbox.width) / ((heat.times.at(-1) ?? 1) - (heat.times[0] ?? 0))) || 4;
+    const step = (heatmap.times[1] ?? 0) - (heatmap.times[0] ?? 0);
+    const cellWidth =
+      Math.ceil((step * bbox.width) / ((heatmap.times.at(-1) ?? 1) - (heatmap.times[0] ?? 0))) || 4;
     ctx.save();
     ctx.beginPath();
     ctx.rect(bbox.left, bbox.top, bbox.width, bbox.height);
     ctx.clip();
-    heat.counts.forEach((row, index) => {
+    heatmap.counts.forEach((row, index) => {
       const [top, bottom] = [plot.valToPos(index + 1, 'y', true), plot.valToPos(index, 'y', true)];
       row.forEach((count, at) => {
         if (!count) return;
-        ctx.fillStyle = heatOf(count / most);
-        const x = plot.valToPos(heat.times[at] ?? 0, 'x', true);
+        ctx.fillStyle = heatmapColour(count / countMax);
+        const x = plot.valToPos(heatmap.times[at] ?? 0, 'x', true);
         ctx.fillRect(
           Math.round(x - cellWidth),
           Math.round(top) + 1,
@@ -49,7 +51,7 @@
     ctx.restore();
   }
 
-  function follow(plot: uPlot): void {
+  function updateTooltip(plot: uPlot): void {
     const { left = -1, top = 0 } = plot.cursor;
     if (left < 0) {
       cursor = undefined;
@@ -57,19 +59,19 @@
     }
     const row = Math.floor(plot.posToVal(top, 'y'));
     const time = plot.posToVal(left, 'x');
-    const at = heat.times.findIndex((end) => end >= time);
-    const count = heat.counts[row]?.[at] ?? 0;
-    const text = `${localTime(heat.times[at] ?? time)}, ${bound(row - 1)} to ${bound(row)}: ${digits(count)}`;
+    const at = heatmap.times.findIndex((end) => end >= time);
+    const count = heatmap.counts[row]?.[at] ?? 0;
+    const text = `${localTime(heatmap.times[at] ?? time)}, ${formatBound(row - 1)} to ${formatBound(row)}: ${formatNumber(count)}`;
     cursor = { left: left + plot.bbox.left / devicePixelRatio, text };
   }
 
   $effect(() => {
-    const size = { width, height: height ?? room };
+    const size = { width, height: height ?? availableHeight };
     if (width === 0 || size.height === 0) return;
-    const rows = heat.bounds.length;
+    const rows = heatmap.bounds.length;
     const rowHeight = size.height / Math.max(1, rows);
-    const every = Math.ceil(18 / rowHeight);
-    const splits = heat.bounds.map((_, index) => index + 1).filter((index) => index % every === 0);
+    const tickInterval = Math.ceil(18 / rowHeight);
+    const splits = heatmap.bounds.map((_, index) => index + 1).filter((index) => index % tickInterval === 0);
     const plot = new uPlot(
       {
         ...size,
@@ -81,7 +83,7 @@
           timeAxis(),
           axis({
             splits: () => splits,
-            values: (_, at) => at.map((index) => bound(index - 1)),
+            values: (_, at) => at.map((index) => formatBound(index - 1)),
             size: 72,
             grid: { show: false },
           }),
@@ -89,7 +91,7 @@
         series: [{}, { stroke: 'transparent', points: { show: false } }],
         hooks: {
           drawAxes: [paint],
-          setCursor: [follow],
+          setCursor: [updateTooltip],
           setSelect: [
             ({ select, posToVal }) => {
               if (select.width < 4) return;
@@ -98,8 +100,8 @@
           ],
         },
       },
-      [heat.times, heat.times.map(() => null)] as uPlot.AlignedData,
-      frame,
+      [heatmap.times, heatmap.times.map(() => null)] as uPlot.AlignedData,
+      container,
     );
     return () => plot.destroy();
   });
@@ -109,13 +111,13 @@
   <div
     class="plot"
     style:height={height === undefined ? undefined : `${height}px`}
-    bind:this={frame}
-    bind:clientHeight={room}
+    bind:this={container}
+    bind:clientHeight={availableHeight}
     role="img"
-    aria-label="Heatmap of {heat.bounds.length} ranges. The table has its numbers."
+    aria-label="Heatmap of {heatmap.bounds.length} ranges. The table has its numbers."
   >
     {#if cursor}
-      <AtCursor left={cursor.left} {width}><span>{cursor.text}</span></AtCursor>
+      <Tooltip left={cursor.left} {width}><span>{cursor.text}</span></Tooltip>
     {/if}
   </div>
 </div>

@@ -1,37 +1,37 @@
-<!-- The names of a graph's series with their values. It is also what the graph says to those who do not see it. -->
+<!-- Graph legend with summary values. It is also the graph's text alternative for screen readers. -->
 <script lang="ts">
-  import { lookOf, type Look } from './options';
-  import { summary, type Columns } from './series';
+  import { seriesStyle, type GraphOptions } from './options';
+  import { summarise, type Columns } from './series';
   import { formatValue } from './units';
 
   interface Props {
     data: Columns;
-    look: Look;
+    options: GraphOptions;
     kind: 'table' | 'list';
-    chosen: Set<number>;
-    onchoose: (index: number, isMore: boolean) => void;
+    selected: Set<number>;
+    onselect: (index: number, isAdditive: boolean) => void;
   }
-  let { data, look, kind, chosen, onchoose }: Props = $props();
+  let { data, options, kind, selected, onselect }: Props = $props();
 
   const ROWS_MAX = 100;
   const shown = $derived(
     data.columns
-      .map((column, index) => ({ column, index, look: lookOf(look, index) }))
-      .filter(({ look }) => !look.isHiddenInLegend),
+      .map((column, index) => ({ column, index, style: seriesStyle(options, index) }))
+      .filter(({ style }) => !style.isHiddenInLegend),
   );
   const rows = $derived(shown.slice(0, ROWS_MAX));
-  const text = (value: number | null | undefined, unit?: string) =>
-    value === null || value === undefined ? '–' : formatValue(value, unit ?? look.unit, look.decimals);
+  const formatCell = (value: number | null | undefined, unit?: string) =>
+    value === null || value === undefined ? '–' : formatValue(value, unit ?? options.unit, options.decimals);
 </script>
 
 {#snippet name(row: (typeof rows)[number])}
   <button
-    class={['plain name', { faded: chosen.size > 0 && !chosen.has(row.index) }]}
-    aria-pressed={chosen.has(row.index)}
+    class={['plain name', { faded: selected.size > 0 && !selected.has(row.index) }]}
+    aria-pressed={selected.has(row.index)}
     title="Show only this series. With Ctrl, several."
-    onclick={(event) => onchoose(row.index, event.ctrlKey || event.metaKey)}
+    onclick={(event) => onselect(row.index, event.ctrlKey || event.metaKey)}
   >
-    <i style:background={row.look.colour}></i><span>{row.column.name}</span>
+    <i style:background={row.style.colour}></i><span>{row.column.name}</span>
   </button>
 {/snippet}
 
@@ -41,7 +41,7 @@
     {#if shown.length > rows.length}<span class="quiet">and {shown.length - rows.length} more</span>{/if}
   </div>
 {:else}
-  <!-- svelte-ignore a11y_no_noninteractive_tabindex (what scrolls must be reached by keyboard) -->
+  <!-- svelte-ignore a11y_no_noninteractive_tabindex (scrollable regions must be reachable by keyboard) -->
   <div class="table" tabindex="0" role="group" aria-label="Values of the series">
     <table>
       <thead>
@@ -55,13 +55,13 @@
       </thead>
       <tbody>
         {#each rows as row (row.index)}
-          {const values = $derived(summary(row.column.values))}
+          {const values = $derived(summarise(row.column.values))}
           <tr>
             <td>{@render name(row)}</td>
-            <td class="number">{text(values?.min, row.look.unit)}</td>
-            <td class="number">{text(values?.mean, row.look.unit)}</td>
-            <td class="number">{text(values?.max, row.look.unit)}</td>
-            <td class="number">{text(values?.last, row.look.unit)}</td>
+            <td class="number">{formatCell(values?.min, row.style.unit)}</td>
+            <td class="number">{formatCell(values?.mean, row.style.unit)}</td>
+            <td class="number">{formatCell(values?.max, row.style.unit)}</td>
+            <td class="number">{formatCell(values?.last, row.style.unit)}</td>
           </tr>
         {/each}
       </tbody>

@@ -1,46 +1,46 @@
-<!-- Which state things were in over time: a row for each. -->
+<!-- Timeline of states, with one row for each series. -->
 <script lang="ts" module>
-  export interface Span {
+  export interface StateSpan {
     start: number;
     end: number;
-    /** One of the colours of the style, or any other. */
+    /** A theme colour or any other CSS colour. */
     colour: string;
     text: string;
   }
-  export interface Row {
+  export interface TimelineRow {
     name: string;
-    spans: Span[];
+    spans: StateSpan[];
   }
 
-  /** Joins the steps of one column that have the same state. */
+  /** Merges consecutive steps that have the same state into spans. */
   export function spansOf(
     times: number[],
     values: (number | null)[],
     state: (value: number) => { colour: string; text: string } | undefined,
-  ): Span[] {
+  ): StateSpan[] {
     const step = (times[1] ?? 0) - (times[0] ?? 0);
-    const spans: Span[] = [];
+    const spans: StateSpan[] = [];
     values.forEach((value, index) => {
-      const now = value === null ? undefined : state(value);
+      const current = value === null ? undefined : state(value);
       const start = times[index] ?? 0;
       const last = spans.at(-1);
-      if (!now) return;
-      if (last && last.text === now.text && last.end >= start - step / 2) last.end = start + step;
-      else spans.push({ start, end: start + step, ...now });
+      if (!current) return;
+      if (last && last.text === current.text && last.end >= start - step / 2) last.end = start + step;
+      else spans.push({ start, end: start + step, ...current });
     });
     return spans;
   }
 </script>
 
 <script lang="ts">
-  import { durationText, localTime, type Range } from '../time.svelte';
+  import { formatDuration, localTime, type TimeRange } from '../time.svelte';
 
-  let { rows, range }: { rows: Row[]; range: Range } = $props();
-  const share = (time: number) =>
+  let { rows, range }: { rows: TimelineRow[]; range: TimeRange } = $props();
+  const percentOf = (time: number) =>
     Math.min(100, Math.max(0, ((time - range.start) / (range.end - range.start)) * 100));
   const ticks = $derived(
-    [0, 0.25, 0.5, 0.75, 1].map((part) =>
-      localTime(range.start + part * (range.end - range.start)).slice(5, 16),
+    [0, 0.25, 0.5, 0.75, 1].map((fraction) =>
+      localTime(range.start + fraction * (range.end - range.start)).slice(5, 16),
     ),
   );
 </script>
@@ -50,14 +50,14 @@
     <div class="name" title={name}>{name}</div>
     <ul class="bar" aria-label={name}>
       {#each spans as { start, end, colour, text } (start)}
-        {const words = $derived(`${text}: ${localTime(start)}, for ${durationText(end - start)}`)}
+        {const description = $derived(`${text}: ${localTime(start)}, for ${formatDuration(end - start)}`)}
         <li
-          title={words}
-          style:left="{share(start)}%"
-          style:width="{Math.max(0.3, share(end) - share(start))}%"
+          title={description}
+          style:left="{percentOf(start)}%"
+          style:width="{Math.max(0.3, percentOf(end) - percentOf(start))}%"
           style:background={colour}
         >
-          <span class="hidden">{words}</span>
+          <span class="hidden">{description}</span>
         </li>
       {/each}
     </ul>

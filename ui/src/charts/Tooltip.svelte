@@ -1,4 +1,4 @@
-<!-- What a chart says about the place of the cursor, on the side where there is room. -->
+<!-- Chart tooltip, placed on the side of the cursor that has more space. -->
 <script lang="ts">
   import type { Snippet } from 'svelte';
 

@@ -1,9 +1,10 @@
+/** Tests of value formatting, time parsing and the conversion of query results to chart data. */
 import { expect, it } from 'vitest';
 import { parseDuration, parseTime } from '../time.svelte';
-import { alone, heatOfBuckets, shortNames, summary, toColumns } from './series';
-import { formatValue, unitOf } from './units';
+import { isolatedPoints, heatmapFromBuckets, shortNames, summarise, toColumns } from './series';
+import { formatValue, inferUnit } from './units';
 
-it('numbers are written as people read them', () => {
+it('formats values with their unit', () => {
   const cases: [number, string, string][] = [
     [1536, 'bytes', '1.5 KiB'],
     [1_200_000, 'short', '1.2 M'],
@@ -20,14 +21,14 @@ it('numbers are written as people read them', () => {
   for (const [value, unit, text] of cases) expect(formatValue(value, unit)).toBe(text);
 });
 
-it('the unit follows from the name of the metric', () => {
-  expect(unitOf('process_resident_memory_bytes')).toBe('bytes');
-  expect(unitOf('rate(node_network_receive_bytes_total[5m])')).toBe('binBps');
-  expect(unitOf('histogram_quantile(0.9, sum by (le) (rate(x_seconds_bucket[5m])))')).toBe('s');
-  expect(unitOf('a_bytes / b_bytes')).toBe('bytes');
+it('infers the unit from the metric name', () => {
+  expect(inferUnit('process_resident_memory_bytes')).toBe('bytes');
+  expect(inferUnit('rate(node_network_receive_bytes_total[5m])')).toBe('binBps');
+  expect(inferUnit('histogram_quantile(0.9, sum by (le) (rate(x_seconds_bucket[5m])))')).toBe('s');
+  expect(inferUnit('a_bytes / b_bytes')).toBe('bytes');
 });
 
-it('times are relative or dates', () => {
+it('parses relative times, dates and durations', () => {
   const now = Date.parse('2026-12-23T12:34:56Z') / 1000;
   expect(parseTime('now-1h', now)).toBe(now - 3600);
   expect(parseTime('2026-12-23T12:00:00Z', now)).toBe(now - 2096);
@@ -39,7 +40,7 @@ it('times are relative or dates', () => {
   ]);
 });
 
-it('gaps stay gaps, and names are as short as they can be', () => {
+it('preserves gaps and omits common labels from series names', () => {
   const metric = (code: string) => ({ __name__: 'x', job: 'a', code });
   const series = [
     {
@@ -61,16 +62,16 @@ it('gaps stay gaps, and names are as short as they can be', () => {
     [10, 20, 30],
     [1, null, NaN],
   ]);
-  expect(summary(columns[0]?.values ?? [])).toMatchObject({ min: 1, last: 1, count: 1 });
+  expect(summarise(columns[0]?.values ?? [])).toMatchObject({ min: 1, last: 1, count: 1 });
 });
 
-it('buckets count what is in them, not what is below', () => {
+it('converts cumulative buckets to per-bucket counts', () => {
   const column = (le: string, values: number[]) => ({ name: le, labels: { le }, values });
-  const heat = heatOfBuckets({
+  const heatmap = heatmapFromBuckets({
     times: [1, 2],
     columns: [column('+Inf', [9, 4]), column('0.1', [2, 1]), column('1', [7, 1])],
   });
-  expect(heat).toEqual({
+  expect(heatmap).toEqual({
     times: [1, 2],
     bounds: [0.1, 1, Infinity],
     counts: [
@@ -81,6 +82,6 @@ it('buckets count what is in them, not what is below', () => {
   });
 });
 
-it('values without a neighbour are found', () => {
-  expect(alone([0, null, 1, 2, null, null, 5])).toEqual([0, 6]);
+it('finds isolated points', () => {
+  expect(isolatedPoints([0, null, 1, 2, null, null, 5])).toEqual([0, 6]);
 });

@@ -1,4 +1,4 @@
-/** Colours of series. People who see fewer colours can tell neighbours apart: each differs in lightness, too. */
+/** Chart colours. Adjacent series colours also differ in lightness, for colour-blind users. */
 import { isDark } from '../session.svelte';
 
 const LIGHT = [
@@ -31,36 +31,36 @@ export function colourOf(index: number): string {
   return colours[index % colours.length] ?? '#888';
 }
 
-/** Lines that share a colour differ in their dashes. */
+/** Returns the dash pattern that distinguishes series with the same colour. */
 export function dashOf(index: number): number[] | undefined {
   return [undefined, [8, 4], [2, 3], [10, 3, 2, 3]][Math.floor(index / LIGHT.length) % 4];
 }
 
-/** What charts draw on their canvas: it cannot read the colours of the style. */
-export function inks() {
+/** Returns the theme colours for drawing on a canvas, which cannot read CSS variables. */
+export function canvasColours() {
   return isDark()
     ? {
         text: '#a9b3c6',
         grid: '#2a3140',
-        mark: '#f2c46b',
+        annotation: '#f2c46b',
         bad: '#ff8a80',
         warn: '#f2c46b',
         good: '#7bd79f',
-        ground: '#1a1f29',
+        background: '#1a1f29',
       }
     : {
         text: '#525c70',
         grid: '#e6e9ef',
-        mark: '#7a4d00',
+        annotation: '#7a4d00',
         bad: '#c62828',
         warn: '#b26a00',
         good: '#17693c',
-        ground: '#ffffff',
+        background: '#ffffff',
       };
 }
 
-/** From a few to many, for heatmaps: lighter on dark ground, darker on light ground. */
-export function heatOf(share: number): string {
+/** Returns the heatmap colour for a share from 0 to 1. Higher is lighter in the dark theme, else darker. */
+export function heatmapColour(share: number): string {
   const x = Math.sqrt(Math.min(1, Math.max(0, share)));
   const lightness = isDark() ? 24 + 62 * x : 93 - 62 * x;
   return `hsl(${(265 - 30 * x).toFixed(0)} ${(45 + 30 * x).toFixed(0)}% ${lightness.toFixed(0)}%)`;
@@ -77,7 +77,7 @@ const NAMED: Record<string, [string, string]> = {
   text: ['#1b2130', '#e8ebf2'],
 };
 
-/** A colour as Grafana names it: `semi-dark-red`, `#e02f44`, `rgba(...)`. */
+/** Resolves a Grafana colour such as `semi-dark-red`, `#e02f44` or `rgba(...)`. */
 export function namedColour(name: string): string {
   if (/^(#|rgb|hsl)/.test(name)) return name;
   const base = name.replace(/^(super-light|light|semi-dark|dark)-/, '').replace('grey', 'gray');

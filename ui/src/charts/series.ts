@@ -1,8 +1,8 @@
-/** Answers of range queries as columns, which charts draw. */
+/** Converts range query results to the columns and heatmaps that charts draw. */
 
 export type Labels = Record<string, string>;
 
-/** The buckets of a native histogram: which bounds belong to it, from, to, count. */
+/** A native histogram bucket: boundary rule, lower bound, upper bound and count. */
 export type Bucket = [number, string, string, string];
 
 export interface Histogram {
@@ -11,7 +11,7 @@ export interface Histogram {
   buckets?: Bucket[];
 }
 
-/** A series of an answer, as Prometheus's API has it. */
+/** A series of a query result, in the format of the Prometheus API. */
 export interface Series {
   metric: Labels;
   values?: [number, string][];
@@ -27,33 +27,33 @@ export interface Column {
 }
 
 export interface Columns {
-  /** In seconds. */
+  /** Timestamps in seconds. */
   times: number[];
   columns: Column[];
 }
 
-/** The value that a text of an answer stands for. */
-export function toNumber(text: string): number {
+/** Parses a sample value from the API. */
+export function parseValue(text: string): number {
   if (text === '+Inf') return Infinity;
   if (text === '-Inf') return -Infinity;
   return Number(text);
 }
 
-/** The name of a series as PromQL writes it. */
-export function nameOf(labels: Labels): string {
+/** Formats a label set in PromQL syntax. */
+export function seriesName(labels: Labels): string {
   const { __name__: metric = '', ...rest } = labels;
   const pairs = Object.entries(rest).map(([name, value]) => `${name}=${JSON.stringify(value)}`);
   return pairs.length || !metric ? `${metric}{${pairs.join(', ')}}` : metric;
 }
 
-/** Names without what all series have in common, so that the differences show. */
-export function shortNames(all: Labels[], whole: string): string[] {
+/** Returns series names without the labels that all series share. */
+export function shortNames(all: Labels[], fallback: string): string[] {
   const [first] = all;
-  if (!first || all.length === 1) return all.map((labels) => nameOf(labels) || whole);
+  if (!first || all.length === 1) return all.map((labels) => seriesName(labels) || fallback);
   const names = [...new Set(all.flatMap(Object.keys))];
   const differing = names.filter((name) => all.some((labels) => labels[name] !== first[name]));
   return all.map((labels) =>
-    nameOf(
+    seriesName(
       Object.fromEntries(
         differing.filter((name) => name in labels).map((name) => [name, labels[name] ?? '']),
       ),
@@ -61,7 +61,7 @@ export function shortNames(all: Labels[], whole: string): string[] {
   );
 }
 
-/** Puts the values of all series on one grid of steps. */
+/** Aligns the values of all series to one grid of steps. */
 export function toColumns(
   series: Series[],
   start: number,
@@ -73,14 +73,14 @@ export function toColumns(
   const times = Array.from({ length: count }, (_, index) => start + index * step);
   const columns = series.map(({ metric, values = [] }, index) => {
     const column = new Array<number | null>(count).fill(null);
-    for (const [time, value] of values) column[Math.round((time - start) / step)] = toNumber(value);
-    return { name: names[index] ?? nameOf(metric), labels: metric, values: column };
+    for (const [time, value] of values) column[Math.round((time - start) / step)] = parseValue(value);
+    return { name: names[index] ?? seriesName(metric), labels: metric, values: column };
   });
   return { times, columns };
 }
 
-/** Least, mean and largest value, and the last one; not of `NaN`s. */
-export function summary(values: (number | null)[]) {
+/** Returns the minimum, maximum, sum, count, mean and last value, ignoring gaps and `NaN`. */
+export function summarise(values: (number | null)[]) {
   let [min, max, sum, count] = [Infinity, -Infinity, 0, 0];
   let last: number | null = null;
   for (const value of values) {
@@ -94,20 +94,20 @@ export function summary(values: (number | null)[]) {
   return count ? { min, max, sum, count, mean: sum / count, last } : undefined;
 }
 
-/** How many were in which range, step by step. */
-export interface Heat {
+/** Counts for each bucket and step. */
+export interface HeatmapData {
   times: number[];
-  /** The upper bounds of the ranges, from low to high. */
+  /** Upper bounds of the buckets, in ascending order. */
   bounds: number[];
-  /** By range, then by step. */
+  /** Indexed by bucket, then by step. */
   counts: (number | null)[][];
 }
 
-/** The buckets of classic histograms, which count everything up to their bound. Series of the same bound are added up. */
-export function heatOfBuckets({ times, columns }: Columns): Heat {
+/** Builds a heatmap from cumulative classic histogram buckets. Series with the same bound are summed. */
+export function heatmapFromBuckets({ times, columns }: Columns): HeatmapData {
   const sums = new Map<number, (number | null)[]>();
   for (const { labels, values } of columns) {
-    const bound = toNumber(labels.le ?? 'NaN');
+    const bound = parseValue(labels.le ?? 'NaN');
     if (Number.isNaN(bound)) continue;
     const sum = sums.get(bound) ?? times.map(() => null);
     values.forEach((value, step) => {
@@ -125,24 +125,29 @@ export function heatOfBuckets({ times, columns }: Columns): Heat {
   return { times, bounds, counts };
 }
 
-/** The buckets of native histograms. Many of them are joined, as there is no room for hundreds of rows. */
-export function heatOfHistograms(series: Series[], start: number, end: number, step: number): Heat {
+/** Builds a heatmap from native histograms. Adjacent buckets are merged to give at most 40 rows. */
+export function heatmapFromHistograms(
+  series: Series[],
+  start: number,
+  end: number,
+  step: number,
+): HeatmapData {
   const count = Math.floor((end - start) / step + 1e-6) + 1;
   const times = Array.from({ length: count }, (_, index) => start + index * step);
   const cells = new Map<number, (number | null)[]>();
   for (const [time, { buckets = [] }] of series.flatMap(({ histograms = [] }) => histograms)) {
     const at = Math.round((time - start) / step);
     for (const [, , upper, number] of buckets) {
-      const bound = toNumber(upper);
+      const bound = parseValue(upper);
       const row = cells.get(bound) ?? times.map(() => null);
-      row[at] = (row[at] ?? 0) + toNumber(number);
+      row[at] = (row[at] ?? 0) + parseValue(number);
       cells.set(bound, row);
     }
   }
   let bounds = [...cells.keys()].sort((a, b) => a - b);
-  const joined = Math.ceil(bounds.length / 40);
+  const bucketsPerRow = Math.ceil(bounds.length / 40);
   const groups = bounds.flatMap((_, index) =>
-    index % joined === 0 ? [bounds.slice(index, index + joined)] : [],
+    index % bucketsPerRow === 0 ? [bounds.slice(index, index + bucketsPerRow)] : [],
   );
   const counts = groups.map((group) =>
     times.map((_, step) => {
@@ -154,10 +159,10 @@ export function heatOfHistograms(series: Series[], start: number, end: number, s
   return { times, bounds, counts };
 }
 
-/** Where values have no neighbour. A line does not show these. */
-export function alone(values: ArrayLike<number | null | undefined>): number[] {
+/** Returns the indexes of values that have no neighbour, which a line does not show. */
+export function isolatedPoints(values: ArrayLike<number | null | undefined>): number[] {
   const has = (at: number) => typeof values[at] === 'number';
-  const places = [];
-  for (let at = 0; at < values.length; at++) if (has(at) && !has(at - 1) && !has(at + 1)) places.push(at);
-  return places;
+  const indexes = [];
+  for (let at = 0; at < values.length; at++) if (has(at) && !has(at - 1) && !has(at + 1)) indexes.push(at);
+  return indexes;
 }

@@ -1,10 +1,10 @@
-/** Numbers as people read them. Units have the names that Grafana's dashboards use. */
-import { durationText, localTime } from '../time.svelte';
+/** Formats values with units. Unit names are those of Grafana. */
+import { formatDuration, localTime } from '../time.svelte';
 
 type Format = (value: number, decimals?: number) => string;
 
-/** Enough digits to tell values apart, and no more. */
-export function digits(value: number, decimals?: number): string {
+/** Formats a number with the given decimals, or by default with about three significant digits. */
+export function formatNumber(value: number, decimals?: number): string {
   if (!Number.isFinite(value)) return Number.isNaN(value) ? 'NaN' : value > 0 ? '∞' : '-∞';
   if (decimals !== undefined) return value.toFixed(Math.min(20, decimals));
   const size = Math.abs(value);
@@ -12,14 +12,14 @@ export function digits(value: number, decimals?: number): string {
   return String(Number(value.toPrecision(size >= 1000 ? Math.ceil(Math.log10(size + 1)) : 3)));
 }
 
-/** A number with a prefix for its size: 1.5 k, or 1.5 Ki. */
+/** Returns a formatter that scales values with a prefix, such as 1.5 k or 1.5 Ki. */
 function scaled(unit: string, base: number, prefixes: string[], space = ' '): Format {
   return (value, decimals) => {
     let [rest, power] = [value, 0];
     while (Math.abs(rest) >= base * 0.9995 && power < prefixes.length)
       [rest, power] = [rest / base, power + 1];
     const suffix = (power ? (prefixes[power - 1] ?? '') : '') + unit;
-    return suffix ? `${digits(rest, decimals)}${space}${suffix}` : digits(rest, decimals);
+    return suffix ? `${formatNumber(rest, decimals)}${space}${suffix}` : formatNumber(rest, decimals);
   };
 }
 
@@ -28,22 +28,22 @@ const IEC = ['Ki', 'Mi', 'Gi', 'Ti', 'Pi', 'Ei'];
 const suffix =
   (text: string): Format =>
   (value, decimals) =>
-    `${digits(value, decimals)}${text}`;
+    `${formatNumber(value, decimals)}${text}`;
 
-/** A duration that is given in some unit, in a unit that suits it. */
+/** Returns a formatter for durations measured in units of `seconds`. It picks a suitable display unit. */
 const duration =
   (seconds: number): Format =>
   (value, decimals) => {
     const total = value * seconds;
     const size = Math.abs(total);
     if (total === 0) return '0 s';
-    if (size < 1e-6) return `${digits(total * 1e9, decimals)} ns`;
-    if (size < 1e-3) return `${digits(total * 1e6, decimals)} µs`;
-    if (size < 1) return `${digits(total * 1e3, decimals)} ms`;
-    if (size < 60) return `${digits(total, decimals)} s`;
-    if (size < 3600) return `${digits(total / 60, decimals)} min`;
-    if (size < 86_400) return `${digits(total / 3600, decimals)} h`;
-    return `${digits(total / 86_400, decimals)} d`;
+    if (size < 1e-6) return `${formatNumber(total * 1e9, decimals)} ns`;
+    if (size < 1e-3) return `${formatNumber(total * 1e6, decimals)} µs`;
+    if (size < 1) return `${formatNumber(total * 1e3, decimals)} ms`;
+    if (size < 60) return `${formatNumber(total, decimals)} s`;
+    if (size < 3600) return `${formatNumber(total / 60, decimals)} min`;
+    if (size < 86_400) return `${formatNumber(total / 3600, decimals)} h`;
+    return `${formatNumber(total / 86_400, decimals)} d`;
   };
 
 const yesNo =
@@ -51,14 +51,14 @@ const yesNo =
   (value) =>
     value === 0 ? no : yes;
 
-const perSecond = (what: string): Format => scaled(`${what}/s`, 1000, SI);
+const perSecond = (noun: string): Format => scaled(`${noun}/s`, 1000, SI);
 
 const FORMATS: Record<string, Format> = {
-  none: (value, decimals) => digits(value, decimals),
+  none: (value, decimals) => formatNumber(value, decimals),
   short: scaled('', 1000, SI),
   sishort: scaled('', 1000, SI),
   percent: suffix(' %'),
-  percentunit: (value, decimals) => `${digits(value * 100, decimals)} %`,
+  percentunit: (value, decimals) => `${formatNumber(value * 100, decimals)} %`,
   humidity: suffix(' %H'),
   bytes: scaled('B', 1024, IEC),
   decbytes: scaled('B', 1000, SI),
@@ -97,11 +97,11 @@ const FORMATS: Record<string, Format> = {
   m: duration(60),
   h: duration(3600),
   d: duration(86_400),
-  dtdurations: (value) => durationText(value),
-  dtdurationms: (value) => durationText(value / 1000),
-  dthms: (value) => durationText(value),
-  clocks: (value) => durationText(value),
-  clockms: (value) => durationText(value / 1000),
+  dtdurations: (value) => formatDuration(value),
+  dtdurationms: (value) => formatDuration(value / 1000),
+  dthms: (value) => formatDuration(value),
+  clocks: (value) => formatDuration(value),
+  clockms: (value) => formatDuration(value / 1000),
   timeticks: duration(0.01),
   celsius: suffix(' °C'),
   fahrenheit: suffix(' °F'),
@@ -122,35 +122,35 @@ const FORMATS: Record<string, Format> = {
   dateTimeAsIsoNoDateIfToday: (value) => localTime(value / 1000),
   dateTimeAsUS: (value) => localTime(value / 1000),
   dateTimeAsLocal: (value) => localTime(value / 1000),
-  dateTimeFromNow: (value) => `${durationText(Math.max(0, Date.now() / 1000 - value / 1000))} ago`,
+  dateTimeFromNow: (value) => `${formatDuration(Math.max(0, Date.now() / 1000 - value / 1000))} ago`,
   string: (value) => String(value),
   locale: (value) => value.toLocaleString('en'),
   hex: (value) => value.toString(16),
   hex0x: (value) => `0x${value.toString(16)}`,
 };
 
-/** Whether numbers of this unit have a form of their own. Others are shown with the name of the unit. */
-export function knowsUnit(unit: string): boolean {
+/** Returns whether the unit has a formatter. Other units are appended to the value by name. */
+export function isSupportedUnit(unit: string): boolean {
   return unit === '' || unit in FORMATS || /^(suffix|prefix|time|si|count|currency):/.test(unit);
 }
 
 export function formatValue(value: number, unit = '', decimals?: number): string {
   const [kind, rest = ''] = unit.split(/:(.*)/s);
   const format = FORMATS[unit];
-  if (!Number.isFinite(value)) return digits(value);
+  if (!Number.isFinite(value)) return formatNumber(value);
   if (format) return format(value, decimals);
-  if (unit === '') return FORMATS.short?.(value, decimals) ?? digits(value, decimals);
-  if (kind === 'prefix') return rest + digits(value, decimals);
+  if (unit === '') return FORMATS.short?.(value, decimals) ?? formatNumber(value, decimals);
+  if (kind === 'prefix') return rest + formatNumber(value, decimals);
   if (kind === 'si') return scaled(rest.slice(1), 1000, SI)(value, decimals);
   if (kind === 'time') return localTime(value / 1000);
-  return `${digits(value, decimals)} ${kind === 'suffix' || kind === 'count' || kind === 'currency' ? rest : unit}`;
+  return `${formatNumber(value, decimals)} ${kind === 'suffix' || kind === 'count' || kind === 'currency' ? rest : unit}`;
 }
 
-/** The unit that the name of a metric tells, for questions that people type. */
-export function unitOf(query: string): string {
+/** Infers the unit of an ad hoc query from its metric name. */
+export function inferUnit(query: string): string {
   const isRate = /\b(i?rate|deriv)\s*\(/.test(query);
-  const isShare = /\)\s*\/|\/\s*(sum|ignoring|on)\b/.test(query);
-  if (isShare) return '';
+  const isRatio = /\)\s*\/|\/\s*(sum|ignoring|on)\b/.test(query);
+  if (isRatio) return '';
   if (/histogram_quantile/.test(query) && /_seconds/.test(query)) return 's';
   const name = /[a-zA-Z_:][\w:]*_(bytes|seconds|ratio|celsius)(?:_total|_bucket|_sum)?\b/.exec(query)?.[1];
   if (name === 'bytes') return isRate ? 'binBps' : 'bytes';

@@ -1,32 +1,32 @@
-<!-- Restores in progress and errors of the archive. It shows nothing in a cluster without an archive. -->
+<!-- Notices about running restores and archive errors. Renders nothing if the cluster has no archive. -->
 <script lang="ts">
-  import { get, reason } from '../api/client';
+  import { get, describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import { poll } from '../time.svelte';
   import type { ArchiveNode } from './status';
 
-  const RENEW_MS = 10_000;
+  const POLL_INTERVAL_MS = 10_000;
 
   let nodes = $state.raw<ArchiveNode[]>([]);
-  let mistake = $state('');
+  let errorMessage = $state('');
 
-  async function look(): Promise<void> {
+  async function refresh(): Promise<void> {
     try {
       const flags = await get<Record<string, string>>('api/v1/status/flags');
       if (!flags.data['archive.url']) return;
-      [nodes, mistake] = [(await get<{ nodes: ArchiveNode[] }>('api/v1/status/archive')).data.nodes, ''];
+      [nodes, errorMessage] = [(await get<{ nodes: ArchiveNode[] }>('api/v1/status/archive')).data.nodes, ''];
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 
   $effect(() => {
-    void look();
-    return poll(look, RENEW_MS);
+    void refresh();
+    return poll(refresh, POLL_INTERVAL_MS);
   });
 </script>
 
-{#if mistake}<Notice kind="warn">The status of the archive is unknown: {mistake}</Notice>{/if}
+{#if errorMessage}<Notice kind="warn">The status of the archive is unknown: {errorMessage}</Notice>{/if}
 {#each nodes as { node, error, pending = [], restore } (node)}
   {#if restore?.error}
     <Notice kind="bad">The restore on {node} failed: {restore.error}</Notice>

@@ -1,44 +1,44 @@
-<!-- The nodes, who holds what, and what moves. -->
+<!-- Cluster page: ring status, members, shard moves and change history. -->
 <script lang="ts">
-  import { get, reason } from '../api/client';
+  import { get, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import Notice from '../components/Notice.svelte';
-  import Wide from '../components/ScrollArea.svelte';
-  import { maySeeCluster } from '../session.svelte';
-  import { durationText, localTime, poll } from '../time.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
+  import { canViewCluster } from '../session.svelte';
+  import { formatDuration, localTime, poll } from '../time.svelte';
   import ArchiveNotices from './ArchiveNotices.svelte';
   import MemberTable from './MemberTable.svelte';
   import Ring from './Ring.svelte';
-  import type { Entry, RingReport, Shard } from './status';
+  import type { RingChange, RingStatus, Shard } from './status';
 
-  const RENEW_MS = 3000;
+  const POLL_INTERVAL_MS = 3000;
   const CHANGES_SHOWN = 12;
 
-  let ring = $state.raw<RingReport>();
+  let ring = $state.raw<RingStatus>();
   let shards = $state.raw<Shard[]>([]);
-  let history = $state.raw<Entry[]>([]);
-  let mistake = $state('');
+  let history = $state.raw<RingChange[]>([]);
+  let errorMessage = $state('');
 
-  async function look(): Promise<void> {
-    if (!maySeeCluster()) return;
+  async function refresh(): Promise<void> {
+    if (!canViewCluster()) return;
     try {
       const [report, changes] = await Promise.all([
-        get<RingReport>('api/v1/status/ring'),
-        get<Entry[]>('api/v1/status/ring/history'),
+        get<RingStatus>('api/v1/status/ring'),
+        get<RingChange[]>('api/v1/status/ring/history'),
       ]);
-      [ring, history, mistake] = [report.data, changes.data.toReversed(), ''];
+      [ring, history, errorMessage] = [report.data, changes.data.toReversed(), ''];
       const isMoving = ring.movesUnderWay > 0;
       shards = isMoving
         ? (await get<Shard[]>('api/v1/status/shards')).data.filter(({ moving }) => moving)
         : [];
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 
   $effect(() => {
-    void look();
-    return poll(look, RENEW_MS);
+    void refresh();
+    return poll(refresh, POLL_INTERVAL_MS);
   });
 
   const versions = $derived([...new Set(ring?.members.map(({ version }) => version).filter(Boolean))]);
@@ -46,10 +46,10 @@
 
 <div class="stack">
   <h1>Cluster</h1>
-  {#if !maySeeCluster()}
+  {#if !canViewCluster()}
     <Notice>Whoever may read all tenants sees the cluster. Your credential is for some of them.</Notice>
   {/if}
-  {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
   {#if ring}
     {#if ring.shardsWithoutQuorum}
       <Notice kind="bad">
@@ -97,11 +97,11 @@
         </dl>
       </section>
     </div>
-    <MemberTable {ring} onchange={look} />
+    <MemberTable {ring} onchange={refresh} />
     {#if shards.length}
       <section class="card moves" aria-label="Moves">
         <h2>Shards that move</h2>
-        <Wide label="Shards">
+        <ScrollArea label="Shards">
           <table>
             <thead>
               <tr>
@@ -131,7 +131,7 @@
                     </td>
                     <td class="number">
                       {progress
-                        ? `${formatValue(progress.bytes, 'bytes')} in ${durationText(progress.seconds)}`
+                        ? `${formatValue(progress.bytes, 'bytes')} in ${formatDuration(progress.seconds)}`
                         : ''}
                     </td>
                   </tr>
@@ -139,7 +139,7 @@
               {/each}
             </tbody>
           </table>
-        </Wide>
+        </ScrollArea>
       </section>
     {/if}
     <section class="card moves" aria-label="Changes">

@@ -1,25 +1,30 @@
-<!-- All nodes, with what can be done about them. Each change shows its plan first. -->
+<!-- Table of cluster members with their actions. Every action shows its plan before it runs. -->
 <script lang="ts">
   import Ellipsis from '@lucide/svelte/icons/ellipsis';
   import Menu from '../components/Menu.svelte';
   import { session } from '../session.svelte';
   import { ago } from '../time.svelte';
-  import PlanWindow from './PlanDialog.svelte';
-  import type { Member, RingReport } from './status';
+  import PlanDialog from './PlanDialog.svelte';
+  import type { Member, RingStatus } from './status';
 
-  let { ring, onchange }: { ring: RingReport; onchange: () => void } = $props();
+  let { ring, onchange }: { ring: RingStatus; onchange: () => void } = $props();
 
-  let asked = $state.raw<{ action: string; title: string; parameters: Record<string, string> }>();
-  const COLOURS: Record<string, string> = { alive: 'good', suspect: 'warn', down: 'bad', unknown: 'warn' };
+  let pendingAction = $state.raw<{ action: string; title: string; parameters: Record<string, string> }>();
+  const STATE_CLASSES: Record<string, string> = {
+    alive: 'good',
+    suspect: 'warn',
+    down: 'bad',
+    unknown: 'warn',
+  };
 
-  function ask(action: string, member: Member): void {
+  function openPlan(action: string, member: Member): void {
     const titles: Record<string, string> = { drain: 'Drain', undrain: 'Keep', forget: 'Remove' };
-    asked = { action, title: `${titles[action]} ${member.id}`, parameters: { node: member.id } };
+    pendingAction = { action, title: `${titles[action]} ${member.id}`, parameters: { node: member.id } };
   }
-  const strangers = $derived(ring.members.filter(({ standing }) => standing === 'stranger'));
+  const candidates = $derived(ring.members.filter(({ standing }) => standing === 'stranger'));
 </script>
 
-<!-- svelte-ignore a11y_no_noninteractive_tabindex (what scrolls must be reached by keyboard) -->
+<!-- svelte-ignore a11y_no_noninteractive_tabindex (scrollable regions must be reachable by keyboard) -->
 <section class="card scroll" aria-label="Nodes" tabindex="0">
   <table>
     <thead>
@@ -39,7 +44,7 @@
           </td>
           <td>{member.zone}</td>
           <td>
-            <span class="tag {COLOURS[member.state] ?? ''}">{member.state}</span>
+            <span class="tag {STATE_CLASSES[member.state] ?? ''}">{member.state}</span>
             {#if member.since}<span class="quiet">{ago(member.since)}</span>{/if}
           </td>
           <td>{member.standing}</td>
@@ -56,31 +61,31 @@
                 {#snippet button()}<Ellipsis size={16} />{/snippet}
                 {#snippet children(close)}
                   {#if member.standing === 'active'}
-                    <button class="item" onclick={() => (close(), ask('drain', member))}>
+                    <button class="item" onclick={() => (close(), openPlan('drain', member))}>
                       Drain: move its data to others …
                     </button>
                   {:else}
-                    <button class="item" onclick={() => (close(), ask('undrain', member))}>
+                    <button class="item" onclick={() => (close(), openPlan('undrain', member))}>
                       Keep: stop draining it …
                     </button>
                   {/if}
-                  {#each strangers as stranger (stranger.id)}
+                  {#each candidates as candidate (candidate.id)}
                     <button
                       class="item"
                       onclick={() => {
                         close();
-                        const parameters = { old: member.id, new: stranger.id };
-                        asked = {
+                        const parameters = { old: member.id, new: candidate.id };
+                        pendingAction = {
                           action: 'replace',
-                          title: `Replace ${member.id} by ${stranger.id}`,
+                          title: `Replace ${member.id} by ${candidate.id}`,
                           parameters,
                         };
                       }}
                     >
-                      Replace by {stranger.id} …
+                      Replace by {candidate.id} …
                     </button>
                   {/each}
-                  <button class="item" onclick={() => (close(), ask('forget', member))}>
+                  <button class="item" onclick={() => (close(), openPlan('forget', member))}>
                     Remove it from the cluster …
                   </button>
                 {/snippet}
@@ -92,14 +97,17 @@
     </tbody>
   </table>
 </section>
-{#if asked}<PlanWindow {...asked} onclose={() => ((asked = undefined), onchange())} />{/if}
+{#if pendingAction}<PlanDialog
+    {...pendingAction}
+    onclose={() => ((pendingAction = undefined), onchange())}
+  />{/if}
 
 <style>
   .problem {
     color: var(--bad);
     font-size: 12.5px;
   }
-  /* The menu of the last row must be seen. */
+  /* Keeps the menu of the last row visible. */
   section {
     overflow: visible;
   }

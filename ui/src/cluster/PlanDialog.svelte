@@ -1,11 +1,11 @@
-<!-- What a change of the members would move, and what it would risk, before it is made. -->
+<!-- Dialog that previews the moves and risks of a membership change, and applies it. -->
 <script lang="ts">
-  import { get, post, reason } from '../api/client';
+  import { get, post, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
-  import { durationText } from '../time.svelte';
-  import type { Plan } from './status';
+  import { formatDuration } from '../time.svelte';
+  import type { MovePlan } from './status';
 
   interface Props {
     action: string;
@@ -15,24 +15,24 @@
   }
   let { action, title, parameters, onclose }: Props = $props();
 
-  let mistake = $state('');
+  let errorMessage = $state('');
   let isForced = $state(false);
   let isBusy = $state(false);
-  const plan = $derived(get<Plan>('api/v1/status/ring/plan', { action, ...parameters }));
+  const plan = $derived(get<MovePlan>('api/v1/status/ring/plan', { action, ...parameters }));
 
-  async function make(): Promise<void> {
+  async function apply(): Promise<void> {
     isBusy = true;
     try {
       await post(`api/v1/admin/ring/${action}`, { ...parameters, force: isForced ? 'true' : undefined });
       onclose();
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
     isBusy = false;
   }
 
-  /** How many shards each node gets. */
-  function shares({ moves }: Plan): [string, number][] {
+  /** Returns the number of replicas that each node receives. */
+  function movesByNode({ moves }: MovePlan): [string, number][] {
     const counts = new Map<string, number>();
     for (const { to } of moves) counts.set(to, (counts.get(to) ?? 0) + 1);
     return [...counts].sort();
@@ -49,11 +49,11 @@
           <b>{data.moves.length}</b> replicas of shards move, about {formatValue(
             data.bytes,
             'bytes',
-          )}{data.seconds === null ? '' : `, in about ${durationText(data.seconds)}`}. Reads and writes go on
-          meanwhile.
+          )}{data.seconds === null ? '' : `, in about ${formatDuration(data.seconds)}`}. Reads and writes go
+          on meanwhile.
         </p>
         <ul>
-          {#each shares(data) as [node, count] (node)}<li>{node} gets {count}</li>{/each}
+          {#each movesByNode(data) as [node, count] (node)}<li>{node} gets {count}</li>{/each}
         </ul>
       {:else}<p>No data moves.</p>{/if}
       {#each data.risks as risk (risk)}<Notice kind="warn">{risk}</Notice>{/each}
@@ -61,15 +61,15 @@
       {#if data.losses.length}<label class="row">
           <input type="checkbox" bind:checked={isForced} /> Do it in spite of that
         </label>{/if}
-      {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+      {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
       <div class="row">
-        <button class="primary" disabled={isBusy || (data.losses.length > 0 && !isForced)} onclick={make}>
+        <button class="primary" disabled={isBusy || (data.losses.length > 0 && !isForced)} onclick={apply}>
           {title}
         </button>
         <button onclick={onclose}>Cancel</button>
       </div>
     {:catch error}
-      <Notice kind="bad">{reason(error)}</Notice>
+      <Notice kind="bad">{describeError(error)}</Notice>
     {/await}
   </div>
 </Dialog>

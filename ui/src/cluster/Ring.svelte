@@ -1,9 +1,9 @@
-<!-- The nodes around a circle: each has as much of it as it has of the data. Zones have colours. -->
+<!-- Ring diagram. Each node's arc is proportional to its share of the shards and coloured by zone. -->
 <script lang="ts">
   import { colourOf } from '../charts/colours';
-  import type { Member, RingReport } from './status';
+  import type { Member, RingStatus } from './status';
 
-  let { ring }: { ring: RingReport } = $props();
+  let { ring }: { ring: RingStatus } = $props();
 
   const SIZE = 300;
   const RADIUS = 96;
@@ -12,14 +12,14 @@
   const zones = $derived([...new Set(ring.members.map(({ zone }) => zone))].sort());
   const arcs = $derived.by(() => {
     const members = ring.members.toSorted((a, b) => a.zone.localeCompare(b.zone) || a.id.localeCompare(b.id));
-    // Nodes without data are seen, too.
+    // The minimum size keeps nodes without shards visible.
     const sizes = members.map(({ shardsOwned }) => Math.max(shardsOwned, ring.shards * 0.08));
-    const whole = sizes.reduce((a, b) => a + b, 0);
-    let at = -Math.PI / 2;
+    const total = sizes.reduce((a, b) => a + b, 0);
+    let offset = -Math.PI / 2;
     return members.map((member, index) => {
-      const angle = ((sizes[index] ?? 0) / whole) * 2 * Math.PI;
-      const [from, to] = [at + GAP, at + angle - GAP];
-      at += angle;
+      const angle = ((sizes[index] ?? 0) / total) * 2 * Math.PI;
+      const [from, to] = [offset + GAP, offset + angle - GAP];
+      offset += angle;
       const middle = (from + to) / 2;
       const isRight = Math.cos(middle) >= 0;
       return {

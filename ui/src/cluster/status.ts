@@ -1,4 +1,4 @@
-/** What nodes say about the cluster. */
+/** Response types of the cluster status API. */
 
 export interface Member {
   id: string;
@@ -14,7 +14,7 @@ export interface Member {
   problems: string[];
 }
 
-export interface RingReport {
+export interface RingStatus {
   replicationFactor: number;
   shards: number;
   underReplicatedShards: number;
@@ -37,7 +37,7 @@ export interface Shard {
   } | null;
 }
 
-export interface Plan {
+export interface MovePlan {
   moves: { shard: number; slot: number; from: string; to: string }[];
   bytes: number;
   seconds: number | null;
@@ -45,7 +45,7 @@ export interface Plan {
   losses: string[];
 }
 
-export interface Entry {
+export interface RingChange {
   at: string;
   version: number;
   what: string;

@@ -1,59 +1,59 @@
-<!-- Finds pages, dashboards and metrics by a part of their names. -->
+<!-- Command palette: searches pages, actions, dashboards and metrics by name. -->
 <script lang="ts">
   import { get } from '../api/client';
   import { search } from '../api/search';
   import { PAGES } from '../pages';
-  import { go, link } from '../router.svelte';
-  import { chooseTheme, isDark, may } from '../session.svelte';
-  import { holds } from './filter';
+  import { navigate, link } from '../router.svelte';
+  import { selectTheme, isDark, hasScope } from '../session.svelte';
+  import { matchesFilter } from './filter';
 
   let { onclose }: { onclose: () => void } = $props();
 
-  interface Choice {
+  interface Command {
     name: string;
     kind: string;
-    act: () => void;
+    run: () => void;
   }
-  const PAUSE_MS = 120;
+  const DEBOUNCE_MS = 120;
 
   let dialog: HTMLDialogElement;
   let text = $state('');
-  let at = $state(0);
+  let activeIndex = $state(0);
   let metrics = $state<string[]>([]);
   let dashboards = $state<{ uid: string; title: string }[]>([]);
 
-  const fixed: Choice[] = [
-    ...PAGES.map(({ name, path }) => ({ name, kind: 'page', act: () => go(path) })),
-    { name: 'Alert history', kind: 'page', act: () => go('alerts/history') },
-    { name: 'Silences', kind: 'page', act: () => go('alerts/silences') },
-    { name: 'Import a dashboard of Grafana', kind: 'action', act: () => go('dashboards/import') },
+  const builtIn: Command[] = [
+    ...PAGES.map(({ name, path }) => ({ name, kind: 'page', run: () => navigate(path) })),
+    { name: 'Alert history', kind: 'page', run: () => navigate('alerts/history') },
+    { name: 'Silences', kind: 'page', run: () => navigate('alerts/silences') },
+    { name: 'Import a dashboard of Grafana', kind: 'action', run: () => navigate('dashboards/import') },
     {
       name: 'Change between light and dark',
       kind: 'action',
-      act: () => chooseTheme(isDark() ? 'light' : 'dark'),
+      run: () => selectTheme(isDark() ? 'light' : 'dark'),
     },
   ];
   const all = $derived([
-    ...fixed,
+    ...builtIn,
     ...dashboards.map(({ uid, title }) => ({
       name: title,
       kind: 'dashboard',
-      act: () => go(`dashboards/${encodeURIComponent(uid)}`),
+      run: () => navigate(`dashboards/${encodeURIComponent(uid)}`),
     })),
   ]);
-  const found = $derived.by(() => {
-    const named = all.filter(({ name }) => holds(name, text));
-    const ofMetrics = metrics.map((name) => ({
+  const results = $derived.by(() => {
+    const matching = all.filter(({ name }) => matchesFilter(name, text));
+    const metricCommands = metrics.map((name) => ({
       name,
       kind: 'metric',
-      act: () => (location.hash = link('explore', { q: name })),
+      run: () => (location.hash = link('explore', { q: name })),
     }));
-    return [...named, ...ofMetrics].slice(0, 40);
+    return [...matching, ...metricCommands].slice(0, 40);
   });
 
   $effect(() => {
     dialog.showModal();
-    if (!may('read')) return;
+    if (!hasScope('read')) return;
     get<{ dashboards: { uid: string; title: string }[] }>('api/v1/dashboards').then(
       ({ data }) => (dashboards = data.dashboards),
       () => {},
@@ -61,41 +61,41 @@
   });
 
   $effect(() => {
-    const wanted = text.trim();
-    at = 0;
-    if (wanted.length < 2 || !may('read')) {
+    const term = text.trim();
+    activeIndex = 0;
+    if (term.length < 2 || !hasScope('read')) {
       metrics = [];
       return;
     }
-    const stop = new AbortController();
+    const controller = new AbortController();
     const timer = setTimeout(() => {
-      search('metric_names', wanted, {}, stop.signal).then(
+      search('metric_names', term, {}, controller.signal).then(
         (names) => (metrics = names.slice(0, 20)),
         () => {},
       );
-    }, PAUSE_MS);
+    }, DEBOUNCE_MS);
     return () => {
       clearTimeout(timer);
-      stop.abort();
+      controller.abort();
     };
   });
 
-  function press(event: KeyboardEvent): void {
+  function handleKeydown(event: KeyboardEvent): void {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step) {
       event.preventDefault();
-      at = (at + step + found.length) % Math.max(1, found.length);
-      document.getElementById(`choice-${at}`)?.scrollIntoView({ block: 'nearest' });
+      activeIndex = (activeIndex + step + results.length) % Math.max(1, results.length);
+      document.getElementById(`choice-${activeIndex}`)?.scrollIntoView({ block: 'nearest' });
     } else if (event.key === 'Enter') {
       event.preventDefault();
-      take(found[at]);
+      execute(results[activeIndex]);
     }
   }
 
-  function take(choice: Choice | undefined): void {
-    if (!choice) return;
+  function execute(command: Command | undefined): void {
+    if (!command) return;
     dialog.close();
-    choice.act();
+    command.run();
   }
 </script>
 
@@ -107,30 +107,30 @@
 >
   <input
     bind:value={text}
-    onkeydown={press}
+    onkeydown={handleKeydown}
     placeholder="Page, dashboard or metric"
     role="combobox"
     aria-label="Page, dashboard or metric"
     aria-expanded="true"
     aria-controls="choices"
-    aria-activedescendant={found.length ? `choice-${at}` : undefined}
+    aria-activedescendant={results.length ? `choice-${activeIndex}` : undefined}
   />
   <div id="choices" role="listbox" aria-label="Found">
-    {#each found as choice, index (`${choice.kind} ${choice.name} ${index}`)}
-      <!-- svelte-ignore a11y_click_events_have_key_events (the field above takes the keys) -->
+    {#each results as command, index (`${command.kind} ${command.name} ${index}`)}
+      <!-- svelte-ignore a11y_click_events_have_key_events (the input above handles the keyboard) -->
       <div
         id="choice-{index}"
         class="choice"
         role="option"
         tabindex="-1"
-        aria-selected={index === at}
-        onclick={() => take(choice)}
+        aria-selected={index === activeIndex}
+        onclick={() => execute(command)}
       >
-        <span>{choice.name}</span><span class="quiet">{choice.kind}</span>
+        <span>{command.name}</span><span class="quiet">{command.kind}</span>
       </div>
     {/each}
   </div>
-  {#if !found.length}<p class="quiet">Nothing has this name.</p>{/if}
+  {#if !results.length}<p class="quiet">Nothing has this name.</p>{/if}
 </dialog>
 
 <style>

@@ -1,4 +1,4 @@
-<!-- A window over the page. The browser keeps the focus in it, and closes it on Escape. -->
+<!-- Modal dialog. The browser traps the focus in it and closes it on Escape. -->
 <script lang="ts">
   import X from '@lucide/svelte/icons/x';
   import type { Snippet } from 'svelte';

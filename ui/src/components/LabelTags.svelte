@@ -1,4 +1,4 @@
-<!-- Labels, short enough to read many of them. -->
+<!-- Displays labels as compact tags. -->
 <script lang="ts">
   let { labels, without = [] }: { labels: Record<string, string>; without?: string[] } = $props();
   const pairs = $derived(Object.entries(labels).filter(([name]) => !without.includes(name)));

@@ -1,4 +1,4 @@
-<!-- A button that opens a panel below it. -->
+<!-- Button with a drop-down panel. -->
 <script lang="ts">
   import type { Snippet } from 'svelte';
 
@@ -6,7 +6,7 @@
     label: string;
     button: Snippet;
     children: Snippet<[() => void]>;
-    /** On which side of the button the panel begins. */
+    /** The edge of the button that the panel is aligned with. */
     side?: 'left' | 'right';
     kind?: string;
   }
@@ -24,7 +24,7 @@
 
 <svelte:window onpointerdown={(event) => root.contains(event.target as Node) || (isOpen = false)} />
 
-<!-- svelte-ignore a11y_no_static_element_interactions (it only closes what its button has opened) -->
+<!-- svelte-ignore a11y_no_static_element_interactions (the handler only closes the panel that the button opened) -->
 <div
   class="menu"
   bind:this={root}

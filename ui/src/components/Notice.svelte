@@ -1,4 +1,4 @@
-<!-- Says what went wrong, or what to know. -->
+<!-- Banner for an error, a warning or information. -->
 <script lang="ts">
   import CircleAlert from '@lucide/svelte/icons/circle-alert';
   import Info from '@lucide/svelte/icons/info';

@@ -1,12 +1,12 @@
-<!-- For whom the visitor looks, as whom, and in which colours. -->
+<!-- Menu for switching the tenant and the theme, and for signing in and out. -->
 <script lang="ts">
   import CircleUser from '@lucide/svelte/icons/circle-user';
   import { get } from '../api/client';
   import {
-    chooseTenant,
-    chooseTheme,
+    selectTenant,
+    selectTheme,
     currentTenant,
-    maySeeCluster,
+    canViewCluster,
     session,
     signOut,
     type Theme,
@@ -20,18 +20,20 @@
     ['light', 'Light'],
     ['dark', 'Dark'],
   ];
-  let others = $state<string[]>([]);
-  const own = $derived(session.caller?.scopes.read ?? []);
-  const tenants = $derived([...new Set([currentTenant(), ...own, ...others])].filter(Boolean).sort());
+  let activeTenants = $state<string[]>([]);
+  const readableTenants = $derived(session.caller?.scopes.read ?? []);
+  const tenants = $derived(
+    [...new Set([currentTenant(), ...readableTenants, ...activeTenants])].filter(Boolean).sort(),
+  );
 
-  /** Who may read all tenants can choose among those that have sent something lately. */
-  async function findTenants(): Promise<void> {
-    if (!maySeeCluster()) return;
+  /** Loads the recently active tenants, if the caller may read all tenants. */
+  async function loadTenants(): Promise<void> {
+    if (!canViewCluster()) return;
     try {
       const { data } = await get<{ tenant: string }[]>('api/v1/status/usage');
-      others = data.map(({ tenant }) => tenant);
+      activeTenants = data.map(({ tenant }) => tenant);
     } catch {
-      // The field takes any name.
+      // Suggestions are optional: the input accepts any tenant name.
     }
   }
 </script>
@@ -46,13 +48,13 @@
     </span>
   {/snippet}
   {#snippet children()}
-    <div class="stack panel" {@attach () => void findTenants()}>
+    <div class="stack panel" {@attach () => void loadTenants()}>
       <label class="field">
         Tenant
         <input
           list="tenants"
           value={currentTenant()}
-          onchange={(event) => chooseTenant(event.currentTarget.value.trim())}
+          onchange={(event) => selectTenant(event.currentTarget.value.trim())}
         />
         <datalist id="tenants">
           {#each tenants as tenant (tenant)}<option value={tenant}></option>{/each}
@@ -60,7 +62,7 @@
       </label>
       <label class="field">
         Theme
-        <select value={session.theme} onchange={(event) => chooseTheme(event.currentTarget.value as Theme)}>
+        <select value={session.theme} onchange={(event) => selectTheme(event.currentTarget.value as Theme)}>
           {#each THEMES as [theme, name] (theme)}<option value={theme}>{name}</option>{/each}
         </select>
       </label>

@@ -1,3 +1,4 @@
+<!-- Dialog that lists the keyboard shortcuts. -->
 <script lang="ts">
   import { PAGES } from '../pages';
   import Dialog from './Dialog.svelte';
@@ -17,7 +18,9 @@
 <Dialog title="Keys" {onclose}>
   <table>
     <tbody>
-      {#each KEYS as [keys, what] (keys)}<tr><td><kbd>{keys}</kbd></td><td>{what}</td></tr>{/each}
+      {#each KEYS as [keys, description] (keys)}<tr>
+          <td><kbd>{keys}</kbd></td><td>{description}</td>
+        </tr>{/each}
     </tbody>
   </table>
 </Dialog>

@@ -1,6 +1,9 @@
-<!-- Takes a key, or a name and a password. As a page for strangers, or as a window for those who want to be somebody else. -->
+<!--
+  Sign-in form for an API key, or a user name and password. It is a page for unauthenticated users, and a
+  dialog for switching accounts.
+-->
 <script lang="ts">
-  import { reason } from '../api/client';
+  import { describeError } from '../api/client';
   import { session, signIn } from '../session.svelte';
   import Dialog from './Dialog.svelte';
   import Notice from './Notice.svelte';
@@ -9,21 +12,21 @@
 
   let name = $state('');
   let secret = $state('');
-  let mistake = $state('');
+  let errorMessage = $state('');
 
   async function submit(event: SubmitEvent): Promise<void> {
     event.preventDefault();
-    // Headers hold bytes, and names can have any letter.
+    // Encode as UTF-8 first, because `btoa` accepts only bytes and names may contain any character.
     const bytes = String.fromCharCode(...new TextEncoder().encode(`${name}:${secret}`));
     const credential = name ? `Basic ${btoa(bytes)}` : `Bearer ${secret.trim()}`;
     try {
       if (await signIn(credential)) onclose?.();
       else
-        mistake = name
+        errorMessage = name
           ? 'The name or the password is wrong.'
           : 'Saturn does not know this key. It may have ended.';
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 </script>
@@ -41,7 +44,7 @@
       Name, if it is a password
       <input bind:value={name} autocomplete="username" />
     </label>
-    {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <button class="primary">Sign in</button>
     <p class="quiet">
       An operator makes keys with <code>saturnctl key create</code>, or on the page Tenants. This tab forgets

@@ -1,16 +1,16 @@
-<!-- The parts of a page. Each has an address of its own. -->
+<!-- Tabs of a page. Each tab has its own URL. -->
 <script lang="ts" module>
   import type { Component } from 'svelte';
-  import { link, place } from '../router.svelte';
+  import { link, route } from '../router.svelte';
 
   export interface Tab {
-    /** What follows the page in the address; empty: nothing. */
+    /** Path segment after the page name. Empty for the default tab. */
     path: string;
     name: string;
     content: Component;
   }
   export const currentTab = (tabs: Tab[]) =>
-    tabs.find(({ path }) => path === (place.path[1] ?? '')) ?? tabs[0]!;
+    tabs.find(({ path }) => path === (route.path[1] ?? '')) ?? tabs[0]!;
 </script>
 
 <script lang="ts">

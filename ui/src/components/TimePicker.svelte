@@ -1,4 +1,4 @@
-<!-- Which time the page shows, and how often it is renewed. -->
+<!-- Picker for the time range and the refresh interval. -->
 <script lang="ts">
   import ChevronDown from '@lucide/svelte/icons/chevron-down';
   import ChevronLeft from '@lucide/svelte/icons/chevron-left';
@@ -6,11 +6,11 @@
   import Clock from '@lucide/svelte/icons/clock';
   import RefreshCw from '@lucide/svelte/icons/refresh-cw';
   import ZoomOut from '@lucide/svelte/icons/zoom-out';
-  import { change, place } from '../router.svelte';
-  import { durationText, localTime, parseTime, poll, showRange, tick, time, zoom } from '../time.svelte';
+  import { updateQuery, route } from '../router.svelte';
+  import { formatDuration, localTime, parseTime, poll, setRange, tick, time, zoom } from '../time.svelte';
   import Menu from './Menu.svelte';
 
-  const QUICK: [string, string][] = [
+  const QUICK_RANGES: [string, string][] = [
     ['now-5m', '5 minutes'],
     ['now-15m', '15 minutes'],
     ['now-1h', '1 hour'],
@@ -21,41 +21,43 @@
     ['now-30d', '30 days'],
     ['now-1y', '1 year'],
   ];
-  const REFRESH = ['', '5s', '15s', '1m', '5m'];
-  const chosenRefresh = $derived(place.query.get('refresh') ?? '');
+  const REFRESH_INTERVALS = ['', '5s', '15s', '1m', '5m'];
+  const selectedRefresh = $derived(route.query.get('refresh') ?? '');
 
-  const named = $derived(QUICK.find(([from]) => from === time.from && time.to === 'now')?.[1]);
-  const shown = $derived(named ? `Last ${named}` : rangeText());
+  const quickRangeName = $derived(
+    QUICK_RANGES.find(([from]) => from === time.from && time.to === 'now')?.[1],
+  );
+  const rangeLabel = $derived(quickRangeName ? `Last ${quickRangeName}` : rangeText());
   let from = $state('');
   let to = $state('');
-  let mistake = $state('');
+  let errorMessage = $state('');
 
   function rangeText(): string {
     const { start, end } = time.range;
-    if (time.to === 'now') return `Last ${durationText(end - start)}`;
+    if (time.to === 'now') return `Last ${formatDuration(end - start)}`;
     return `${localTime(start)} to ${localTime(end)}`;
   }
 
   function move(direction: -1 | 1): void {
     const { start, end } = time.range;
-    const by = ((end - start) / 2) * direction;
-    zoom({ start: start + by, end: end + by });
+    const offset = ((end - start) / 2) * direction;
+    zoom({ start: start + offset, end: end + offset });
   }
 
   function zoomOut(): void {
     const { start, end } = time.range;
-    const more = (end - start) / 2;
-    zoom({ start: start - more, end: Math.min(end + more, Date.now() / 1000) });
+    const margin = (end - start) / 2;
+    zoom({ start: start - margin, end: Math.min(end + margin, Date.now() / 1000) });
   }
 
-  function choose(close: () => void): void {
+  function applyCustomRange(close: () => void): void {
     const [start, end] = [parseTime(from), parseTime(to || 'now')];
     if (start === undefined || end === undefined || start >= end) {
-      mistake = 'Expected two times such as now-2h, or 2026-12-24 18:00, the earlier one first.';
+      errorMessage = 'Expected two times such as now-2h, or 2026-12-24 18:00, the earlier one first.';
       return;
     }
-    mistake = '';
-    showRange(
+    errorMessage = '';
+    setRange(
       from.startsWith('now') ? from : new Date(start * 1000).toISOString(),
       to.startsWith('now') || !to ? to || 'now' : new Date(end * 1000).toISOString(),
     );
@@ -72,17 +74,17 @@
   <button class="icon" aria-label="Earlier" title="Earlier" onclick={() => move(-1)}>
     <ChevronLeft size={16} />
   </button>
-  <Menu label="Time: {shown}" side="right">
-    {#snippet button()}<Clock size={15} /> {shown} <ChevronDown size={14} />{/snippet}
+  <Menu label="Time: {rangeLabel}" side="right">
+    {#snippet button()}<Clock size={15} /> {rangeLabel} <ChevronDown size={14} />{/snippet}
     {#snippet children(close)}
       <div class="panel">
         <div>
-          {#each QUICK as [from, name] (from)}
+          {#each QUICK_RANGES as [from, name] (from)}
             <button
               class="item"
               aria-pressed={from === time.from && time.to === 'now'}
               onclick={() => {
-                showRange(from, 'now');
+                setRange(from, 'now');
                 close();
               }}
             >
@@ -94,12 +96,12 @@
           class="stack"
           onsubmit={(event) => {
             event.preventDefault();
-            choose(close);
+            applyCustomRange(close);
           }}
         >
           <label class="field">From <input bind:value={from} placeholder="now-2h" /></label>
           <label class="field">To <input bind:value={to} placeholder="now" /></label>
-          {#if mistake}<p class="mistake" role="alert">{mistake}</p>{/if}
+          {#if errorMessage}<p class="error" role="alert">{errorMessage}</p>{/if}
           <button class="primary">Show</button>
         </form>
       </div>
@@ -113,11 +115,13 @@
     <button class="icon" aria-label="Refresh" title="Refresh" onclick={tick}><RefreshCw size={15} /></button>
     <select
       aria-label="Refresh every"
-      value={chosenRefresh}
-      onchange={(event) => change({ refresh: event.currentTarget.value })}
+      value={selectedRefresh}
+      onchange={(event) => updateQuery({ refresh: event.currentTarget.value })}
     >
-      {#each [...new Set([...REFRESH, chosenRefresh])] as every (every)}<option value={every}>
-          {every || 'off'}
+      {#each [...new Set([...REFRESH_INTERVALS, selectedRefresh])] as interval (interval)}<option
+          value={interval}
+        >
+          {interval || 'off'}
         </option>{/each}
     </select>
   </span>
@@ -144,7 +148,7 @@
     border-left: 0;
     border-radius: 0 7px 7px 0;
   }
-  .mistake {
+  .error {
     color: var(--bad);
     font-size: 12.5px;
   }

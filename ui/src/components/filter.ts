@@ -1,8 +1,8 @@
-/** Whether a text holds each word of a filter, in any case. */
-export function holds(text: string, filter: string): boolean {
-  const all = text.toLowerCase();
+/** Returns whether the text contains every word of the filter, ignoring case. */
+export function matchesFilter(text: string, filter: string): boolean {
+  const lowerText = text.toLowerCase();
   return filter
     .toLowerCase()
     .split(/\s+/)
-    .every((word) => all.includes(word));
+    .every((word) => lowerText.includes(word));
 }

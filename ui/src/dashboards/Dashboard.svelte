@@ -1,132 +1,143 @@
-<!-- A dashboard, to look at and to change. Changes are a draft until they are saved. -->
+<!-- Dashboard viewer and editor. Changes are kept in a draft until they are saved. -->
 <script lang="ts">
   import ChevronDown from '@lucide/svelte/icons/chevron-down';
   import ChevronRight from '@lucide/svelte/icons/chevron-right';
   import Grip from '@lucide/svelte/icons/grip';
   import Pencil from '@lucide/svelte/icons/pencil';
   import Plus from '@lucide/svelte/icons/plus';
-  import { reason } from '../api/client';
-  import type { Mark } from '../charts/options';
+  import { describeError } from '../api/client';
+  import type { Annotation } from '../charts/options';
   import { download } from '../explore/share';
   import Menu from '../components/Menu.svelte';
   import Notice from '../components/Notice.svelte';
   import TimePicker from '../components/TimePicker.svelte';
-  import { change, go, link, place } from '../router.svelte';
-  import { may } from '../session.svelte';
+  import { updateQuery, navigate, link, route } from '../router.svelte';
+  import { hasScope } from '../session.svelte';
   import { localTime, time } from '../time.svelte';
-  import { marksFor } from './data/annotations';
-  import { open, remove, save, type Version, versions } from './model/api';
-  import { asList, type BoardJson, type PanelJson, type Place } from './model/grafana';
-  import { arrange, type Item, layout, placeOf } from './model/layout';
-  import { modernised } from './model/legacy';
+  import { loadAnnotations } from './data/annotations';
+  import {
+    fetchDashboard,
+    deleteDashboard,
+    saveDashboard,
+    type DashboardVersion,
+    fetchVersions,
+  } from './model/api';
+  import { asList, type DashboardJson, type PanelJson, type GridPos } from './model/grafana';
+  import { arrange, type LayoutItem, layout, gridPosOf } from './model/layout';
+  import { migratePanel } from './model/legacy';
   import Panel from './Panel.svelte';
   import PanelEditor from './PanelEditor.svelte';
-  import { interpolate, resolve, type Values } from './model/variables';
+  import { interpolate, resolveVariables, type VariableValues } from './model/variables';
   import VariableBar from './VariableBar.svelte';
 
   let { uid }: { uid: string } = $props();
 
-  /** The height of a cell and the gap below it, in pixels. */
-  const CELL = 38;
-  const MOVES: Record<string, [number, number]> = {
+  /** Height of a grid cell including the gap below it, in pixels. */
+  const CELL_HEIGHT = 38;
+  const KEY_OFFSETS: Record<string, [number, number]> = {
     ArrowLeft: [-1, 0],
     ArrowRight: [1, 0],
     ArrowUp: [0, -1],
     ArrowDown: [0, 1],
   };
 
-  let saved = $state.raw<{ board: BoardJson; version: number }>();
-  let draft = $state.raw<BoardJson>();
-  let values = $state.raw<Values>();
-  let marks = $state.raw<Mark[]>([]);
-  let past = $state.raw<Version[]>([]);
+  let saved = $state.raw<{ dashboard: DashboardJson; version: number }>();
+  let draft = $state.raw<DashboardJson>();
+  let values = $state.raw<VariableValues>();
+  let annotations = $state.raw<Annotation[]>([]);
+  let history = $state.raw<DashboardVersion[]>([]);
   let toggled = $state(new Set<string>());
   let edited = $state.raw<{ index: number; panel: PanelJson }>();
-  let mistake = $state('');
+  let errorMessage = $state('');
   let grid = $state<HTMLDivElement>();
 
-  const board = $derived(draft ?? saved?.board);
-  const panels = $derived(asList(board?.panels).map(modernised));
+  const dashboard = $derived(draft ?? saved?.dashboard);
+  const panels = $derived(asList(dashboard?.panels).map(migratePanel));
   const items = $derived(values ? layout(panels, values, toggled) : []);
   const isEditing = $derived(draft !== undefined);
 
   async function load(version?: number): Promise<void> {
     try {
-      const opened = await open(uid, version);
-      const { time, refresh } = opened.board;
-      if (!place.query.has('from') && time?.from)
-        change({ from: time.from, to: time.to === 'now' ? undefined : time.to });
-      if (!place.query.has('refresh') && typeof refresh === 'string') change({ refresh });
+      const opened = await fetchDashboard(uid, version);
+      const { time, refresh } = opened.dashboard;
+      if (!route.query.has('from') && time?.from)
+        updateQuery({ from: time.from, to: time.to === 'now' ? undefined : time.to });
+      if (!route.query.has('refresh') && typeof refresh === 'string') updateQuery({ refresh });
       if (version === undefined) saved = opened;
-      else draft = opened.board;
-      if (place.query.has('edit') && may('rules')) draft = opened.board;
+      else draft = opened.dashboard;
+      if (route.query.has('edit') && hasScope('rules')) draft = opened.dashboard;
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
   void load();
 
-  const hasBoard = $derived(board !== undefined);
-  const variables = $derived(board?.templating?.list);
-  const annotations = $derived(board?.annotations);
-  // The variables follow their choice and the range, not each refresh.
-  const asked = $derived(
-    `${time.from} ${time.to} ${place.query.toString().replace(/(^|&)(from|to|refresh|edit)=[^&]*/g, '')}`,
+  const hasDashboard = $derived(dashboard !== undefined);
+  const variables = $derived(dashboard?.templating?.list);
+  const annotationConfig = $derived(dashboard?.annotations);
+  // Variables are resolved again when their selection or the time range changes, not on every refresh.
+  const variablesKey = $derived(
+    `${time.from} ${time.to} ${route.query.toString().replace(/(^|&)(from|to|refresh|edit)=[^&]*/g, '')}`,
   );
   $effect(() => {
-    void asked;
-    if (!hasBoard) return;
-    let isOld = false;
-    resolve(asList(variables), time.range, (name) => place.query.getAll(`var-${name}`)).then(
-      (found) => isOld || (values = found),
-      (error) => isOld || ([mistake, values] = [reason(error), {}]),
+    void variablesKey;
+    if (!hasDashboard) return;
+    let isStale = false;
+    resolveVariables(asList(variables), time.range, (name) => route.query.getAll(`var-${name}`)).then(
+      (result) => isStale || (values = result),
+      (error) => isStale || ([errorMessage, values] = [describeError(error), {}]),
     );
-    return () => (isOld = true);
+    return () => (isStale = true);
   });
   $effect(() => {
     if (!values) return;
-    let isOld = false;
-    void marksFor({ annotations }, values, time.range).then((found) => isOld || (marks = found));
-    return () => (isOld = true);
+    let isStale = false;
+    void loadAnnotations({ annotations: annotationConfig }, values, time.range).then(
+      (result) => isStale || (annotations = result),
+    );
+    return () => (isStale = true);
   });
 
   function update(panels: PanelJson[]): void {
-    draft = { ...board, panels };
+    draft = { ...dashboard, panels };
   }
-  function move(item: Item, wanted: Place): void {
-    const all = asList(board?.panels);
+  function move(item: LayoutItem, target: GridPos): void {
+    const all = asList(dashboard?.panels);
     const index = panels.indexOf(item.panel);
-    const places = arrange(all.map(placeOf), index, wanted);
-    // Panels that stay where they are need not ask again.
-    const isSame = (a?: Place, b?: Place) => a?.x === b?.x && a?.y === b?.y && a?.w === b?.w && a?.h === b?.h;
+    const positions = arrange(all.map(gridPosOf), index, target);
+    // Unmoved panels keep their identity, so that they do not repeat their queries.
+    const isSame = (a?: GridPos, b?: GridPos) =>
+      a?.x === b?.x && a?.y === b?.y && a?.w === b?.w && a?.h === b?.h;
     update(
       all.map((panel, other) =>
-        isSame(panel.gridPos, places[other]) ? panel : { ...panel, gridPos: places[other] },
+        isSame(panel.gridPos, positions[other]) ? panel : { ...panel, gridPos: positions[other] },
       ),
     );
   }
 
-  /** With the arrow keys a panel moves, and with Shift its corner. */
-  function press(event: KeyboardEvent, item: Item): void {
-    const [x, y] = MOVES[event.key] ?? [];
+  /** Arrow keys move a panel. With Shift, they resize it. */
+  function handleKeydown(event: KeyboardEvent, item: LayoutItem): void {
+    const [x, y] = KEY_OFFSETS[event.key] ?? [];
     if (x === undefined || y === undefined) return;
     event.preventDefault();
-    const now = placeOf(item.panel);
+    const current = gridPosOf(item.panel);
     move(
       item,
-      event.shiftKey ? { ...now, w: now.w + x, h: now.h + y } : { ...now, x: now.x + x, y: now.y + y },
+      event.shiftKey
+        ? { ...current, w: current.w + x, h: current.h + y }
+        : { ...current, x: current.x + x, y: current.y + y },
     );
   }
-  /** A drag moves a panel, or its corner. */
-  function drag(event: PointerEvent, item: Item, isCorner: boolean): void {
+  /** Dragging moves a panel. Dragging its corner resizes it. */
+  function drag(event: PointerEvent, item: LayoutItem, isCorner: boolean): void {
     event.preventDefault();
-    const [start, cellWidth] = [placeOf(item.panel), (grid?.clientWidth ?? 1) / 24];
+    const [start, cellWidth] = [gridPosOf(item.panel), (grid?.clientWidth ?? 1) / 24];
     const [x, y] = [event.clientX, event.clientY];
     const end = (event: PointerEvent) => {
       removeEventListener('pointerup', end);
       const [right, down] = [
         Math.round((event.clientX - x) / cellWidth),
-        Math.round((event.clientY - y) / CELL),
+        Math.round((event.clientY - y) / CELL_HEIGHT),
       ];
       move(
         item,
@@ -137,44 +148,44 @@
     };
     addEventListener('pointerup', end);
   }
-  function takePanel(panel: PanelJson): void {
-    const all = asList(board?.panels);
+  function applyPanel(panel: PanelJson): void {
+    const all = asList(dashboard?.panels);
     const { index = -1 } = edited ?? {};
     edited = undefined;
     if (index >= 0) return update(all.map((old, other) => (other === index ? panel : old)));
-    const bottom = Math.max(0, ...all.map(placeOf).map(({ y, h }) => y + h));
+    const bottom = Math.max(0, ...all.map(gridPosOf).map(({ y, h }) => y + h));
     const id = Math.max(0, ...all.map(({ id }) => id ?? 0)) + 1;
     update([...all, { ...panel, id, gridPos: { x: 0, y: bottom, w: 12, h: 8 } }]);
   }
-  async function keep(): Promise<void> {
+  async function saveDraft(): Promise<void> {
     if (!draft) return;
     try {
-      const { version } = await save({ ...draft, uid }, saved?.version || undefined);
-      [saved, draft, mistake] = [{ board: draft, version }, undefined, ''];
-      change({ edit: undefined });
+      const { version } = await saveDashboard({ ...draft, uid }, saved?.version || undefined);
+      [saved, draft, errorMessage] = [{ dashboard: draft, version }, undefined, ''];
+      updateQuery({ edit: undefined });
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
-  async function drop(): Promise<void> {
-    if (!confirm(`Delete the dashboard ${board?.title}? Its versions stay.`)) return;
+  async function confirmDelete(): Promise<void> {
+    if (!confirm(`Delete the dashboard ${dashboard?.title}? Its versions stay.`)) return;
     try {
-      await remove(uid);
-      go('dashboards');
+      await deleteDashboard(uid);
+      navigate('dashboards');
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
-  /** Where its author thinks that one goes next: a page elsewhere, or the dashboards with a tag. */
+  /** Dashboard links, which lead to an external URL or to the dashboards with a tag. */
   const links = $derived(
-    asList(board?.links).flatMap(({ type, title, url, tags }) => {
+    asList(dashboard?.links).flatMap(({ type, title, url, tags }) => {
       const [tag] = asList(tags as string[]);
       if (type === 'dashboards')
         return [{ title: String(title || tag), href: link('dashboards', { filter: tag }) }];
       return /^https?:/.test(String(url)) ? [{ title: String(title || url), href: String(url) }] : [];
     }),
   );
-  const hasOwn = $derived((saved?.version ?? 0) > 0);
+  const isStored = $derived((saved?.version ?? 0) > 0);
 </script>
 
 <div class="stack">
@@ -183,10 +194,10 @@
       <input
         class="title"
         aria-label="Title"
-        value={board?.title}
+        value={dashboard?.title}
         onchange={(event) => (draft = { ...draft, title: event.currentTarget.value })}
       />
-    {:else}<h1>{board?.title ?? ''}</h1>{/if}
+    {:else}<h1>{dashboard?.title ?? ''}</h1>{/if}
     <div class="row">
       <TimePicker />
       {#if isEditing}
@@ -196,22 +207,26 @@
         >
           <Plus size={16} /> Panel
         </button>
-        <button class="primary" onclick={keep}>Save</button>
-        <button onclick={() => ((draft = undefined), change({ edit: undefined }))}>Cancel</button>
-      {:else if board}
-        {#if may('rules')}<button onclick={() => (draft = board)}><Pencil size={15} /> Edit</button>{/if}
+        <button class="primary" onclick={saveDraft}>Save</button>
+        <button onclick={() => ((draft = undefined), updateQuery({ edit: undefined }))}>Cancel</button>
+      {:else if dashboard}
+        {#if hasScope('rules')}<button onclick={() => (draft = dashboard)}>
+            <Pencil size={15} /> Edit
+          </button>{/if}
         <Menu label="More about this dashboard" side="right">
           {#snippet button()}More <ChevronDown size={14} />{/snippet}
           {#snippet children(close)}
             <button
               class="item"
-              onclick={() => (download(`${uid}.json`, JSON.stringify(board, null, 2)), close())}
+              onclick={() => (download(`${uid}.json`, JSON.stringify(dashboard, null, 2)), close())}
             >
               Export, for Grafana
             </button>
-            {#if hasOwn}
-              <button class="item" onclick={async () => (past = await versions(uid))}>Versions …</button>
-              {#each past as { version, time, by, isDeleted } (version)}
+            {#if isStored}
+              <button class="item" onclick={async () => (history = await fetchVersions(uid))}>
+                Versions …
+              </button>
+              {#each history as { version, time, by, isDeleted } (version)}
                 <button
                   class="item"
                   disabled={isDeleted || version === saved?.version}
@@ -220,14 +235,14 @@
                   {localTime(Date.parse(time) / 1000)} by {by}
                 </button>
               {/each}
-              {#if may('rules')}<button class="item" onclick={drop}>Delete …</button>{/if}
+              {#if hasScope('rules')}<button class="item" onclick={confirmDelete}>Delete …</button>{/if}
             {/if}
           {/snippet}
         </Menu>
       {/if}
     </div>
   </div>
-  {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
   {#if isEditing}<p class="quiet">
       Drag a panel by its grip, or move it with the arrow keys. With Shift, they change its size.
     </p>{/if}
@@ -237,33 +252,39 @@
       {#each links as { title, href }, index (index)}<a {href}>{title}</a>{/each}
     </div>
   </div>
-  {#if board && !panels.length && !isEditing}<Notice>This dashboard has no panels yet.</Notice>{/if}
+  {#if dashboard && !panels.length && !isEditing}<Notice>This dashboard has no panels yet.</Notice>{/if}
   <div class="grid" bind:this={grid}>
     {#each items as item (item.key)}
-      {const { panel, place: at, isClosed } = $derived(item)}
-      <div class="cell" style:--x={at.x + 1} style:--y={at.y + 1} style:--w={at.w} style:--h={at.h}>
+      {const { panel, position, isCollapsed } = $derived(item)}
+      <div
+        class="cell"
+        style:--x={position.x + 1}
+        style:--y={position.y + 1}
+        style:--w={position.w}
+        style:--h={position.h}
+      >
         {#if panel.type === 'row'}
           <button
             class="plain heading"
-            aria-expanded={!isClosed}
+            aria-expanded={!isCollapsed}
             onclick={() => {
               const next = new Set(toggled);
               if (!next.delete(item.key)) next.add(item.key);
               toggled = next;
             }}
           >
-            {#if isClosed}<ChevronRight size={16} />{:else}<ChevronDown size={16} />{/if}
+            {#if isCollapsed}<ChevronRight size={16} />{:else}<ChevronDown size={16} />{/if}
             {interpolate(panel.title ?? '', item.values, 'text')}
-            {#if isClosed}<span class="quiet">{asList(panel.panels).length || ''}</span>{/if}
+            {#if isCollapsed}<span class="quiet">{asList(panel.panels).length || ''}</span>{/if}
           </button>
         {:else}
           <Panel
             {panel}
             values={item.values}
-            {marks}
+            {annotations}
             onedit={isEditing ? () => (edited = { index: panels.indexOf(panel), panel }) : undefined}
             onremove={isEditing
-              ? () => update(asList(board?.panels).filter((_, index) => index !== panels.indexOf(panel)))
+              ? () => update(asList(dashboard?.panels).filter((_, index) => index !== panels.indexOf(panel)))
               : undefined}
           />
         {/if}
@@ -272,7 +293,7 @@
             class="grip small icon"
             aria-label="Move {panel.title || 'the panel'}"
             onpointerdown={(event) => drag(event, item, false)}
-            onkeydown={(event) => press(event, item)}
+            onkeydown={(event) => handleKeydown(event, item)}
           >
             <Grip size={15} />
           </button>
@@ -285,7 +306,7 @@
 {#if edited && values}<PanelEditor
     panel={edited.panel}
     {values}
-    onsave={takePanel}
+    onsave={applyPanel}
     onclose={() => (edited = undefined)}
   />{/if}
 

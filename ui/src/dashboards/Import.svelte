@@ -1,55 +1,56 @@
-<!-- Takes dashboards from Grafana, and names what it does not understand before they are saved. -->
+<!-- Imports Grafana dashboards and lists their unsupported features before they are saved. -->
 <script lang="ts">
   import Upload from '@lucide/svelte/icons/upload';
-  import { reason } from '../api/client';
+  import { describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import { link } from '../router.svelte';
-  import { may } from '../session.svelte';
-  import { save } from './model/api';
-  import { allPanels, type BoardJson, type Finding, parseBoard } from './model/grafana';
-  import { report } from './model/compatibility';
+  import { hasScope } from '../session.svelte';
+  import { saveDashboard } from './model/api';
+  import { allPanels, type DashboardJson, type CompatibilityIssue, parseDashboard } from './model/grafana';
+  import { checkCompatibility } from './model/compatibility';
 
-  interface Taken {
+  interface ImportItem {
     name: string;
-    board?: BoardJson;
-    findings: Finding[];
-    mistake: string;
+    dashboard?: DashboardJson;
+    issues: CompatibilityIssue[];
+    errorMessage: string;
     uid: string;
   }
-  let taken = $state.raw<Taken[]>([]);
+  let imports = $state.raw<ImportItem[]>([]);
   let text = $state('');
-  let isOver = $state(false);
+  let isDragOver = $state(false);
 
-  function take(name: string, text: string): Taken {
+  function parseImport(name: string, text: string): ImportItem {
     try {
-      const board = parseBoard(text);
-      return { name, board, findings: report(board), mistake: '', uid: '' };
+      const dashboard = parseDashboard(text);
+      return { name, dashboard, issues: checkCompatibility(dashboard), errorMessage: '', uid: '' };
     } catch (error) {
-      return { name, findings: [], mistake: reason(error), uid: '' };
+      return { name, issues: [], errorMessage: describeError(error), uid: '' };
     }
   }
-  async function takeFiles(files: FileList | null | undefined): Promise<void> {
-    const read = [...(files ?? [])].map(async (file) => take(file.name, await file.text()));
-    taken = [...taken, ...(await Promise.all(read))];
+  async function importFiles(files: FileList | null | undefined): Promise<void> {
+    const parsed = [...(files ?? [])].map(async (file) => parseImport(file.name, await file.text()));
+    imports = [...imports, ...(await Promise.all(parsed))];
   }
-  function replace(old: Taken, change: Partial<Taken>): void {
-    taken = taken.map((one) => (one === old ? { ...one, ...change } : one));
+  function updateItem(old: ImportItem, change: Partial<ImportItem>): void {
+    imports = imports.map((item) => (item === old ? { ...item, ...change } : item));
   }
-  async function keep(one: Taken): Promise<void> {
-    if (!one.board) return;
+  async function saveImport(item: ImportItem): Promise<void> {
+    if (!item.dashboard) return;
     try {
-      // Numbers and versions are those of the other server.
-      const { id: _, version: __, ...board } = one.board;
-      replace(one, { uid: (await save(board)).uid, mistake: '' });
+      // The id and version belong to the Grafana server that exported the dashboard.
+      const { id: _, version: __, ...dashboard } = item.dashboard;
+      updateItem(item, { uid: (await saveDashboard(dashboard)).uid, errorMessage: '' });
     } catch (error) {
-      replace(one, { mistake: reason(error) });
+      updateItem(item, { errorMessage: describeError(error) });
     }
   }
-  /** The same finding of many panels is one line. */
-  function lines(findings: Finding[]): [string, string[]][] {
-    const lines = new Map<string, string[]>();
-    for (const { where, what } of findings) lines.set(what, [...(lines.get(what) ?? []), where]);
-    return [...lines];
+  /** Groups issues by message, so that an issue shared by many panels takes one line. */
+  function groupByMessage(issues: CompatibilityIssue[]): [string, string[]][] {
+    const groups = new Map<string, string[]>();
+    for (const { location, message } of issues)
+      groups.set(message, [...(groups.get(message) ?? []), location]);
+    return [...groups];
   }
 </script>
 
@@ -57,10 +58,14 @@
   <h1>Import from Grafana</h1>
   <p class="quiet">In Grafana, choose Export and “JSON model”. Dashboards of grafana.com work, too.</p>
   <label
-    class={['card drop', { over: isOver }]}
-    ondragover={(event) => (event.preventDefault(), (isOver = true))}
-    ondragleave={() => (isOver = false)}
-    ondrop={(event) => (event.preventDefault(), (isOver = false), void takeFiles(event.dataTransfer?.files))}
+    class={['card drop', { over: isDragOver }]}
+    ondragover={(event) => (event.preventDefault(), (isDragOver = true))}
+    ondragleave={() => (isDragOver = false)}
+    ondrop={(event) => (
+      event.preventDefault(),
+      (isDragOver = false),
+      void importFiles(event.dataTransfer?.files)
+    )}
   >
     <Upload size={22} />
     Drop files here, or choose them
@@ -68,7 +73,7 @@
       type="file"
       accept=".json,application/json"
       multiple
-      onchange={(event) => takeFiles(event.currentTarget.files)}
+      onchange={(event) => importFiles(event.currentTarget.files)}
     />
   </label>
   <details>
@@ -78,42 +83,46 @@
       <div>
         <button
           disabled={!text.trim()}
-          onclick={() => ((taken = [...taken, take('Pasted', text)]), (text = ''))}
+          onclick={() => ((imports = [...imports, parseImport('Pasted', text)]), (text = ''))}
         >
           Look at it
         </button>
       </div>
     </div>
   </details>
-  {#each taken as one, index (index)}
-    <section class="card stack taken" aria-label={one.board?.title ?? one.name}>
-      {#if one.board}
-        {const panels = $derived(allPanels(one.board).filter(({ type }) => type !== 'row').length)}
+  {#each imports as item, index (index)}
+    <section class="card stack imported" aria-label={item.dashboard?.title ?? item.name}>
+      {#if item.dashboard}
+        {const panels = $derived(allPanels(item.dashboard).filter(({ type }) => type !== 'row').length)}
         <div class="row spread">
-          <h2>{one.board.title} <span class="quiet">{panels} panels</span></h2>
-          {#if one.uid}<a class="button primary" href={link(`dashboards/${encodeURIComponent(one.uid)}`)}>
+          <h2>{item.dashboard.title} <span class="quiet">{panels} panels</span></h2>
+          {#if item.uid}<a class="button primary" href={link(`dashboards/${encodeURIComponent(item.uid)}`)}>
               Open it
             </a>
-          {:else}<button class="primary" disabled={!may('rules')} onclick={() => keep(one)}>Save</button>{/if}
+          {:else}<button class="primary" disabled={!hasScope('rules')} onclick={() => saveImport(item)}>
+              Save
+            </button>{/if}
         </div>
-        {#if one.findings.length}
+        {#if item.issues.length}
           <p>
             Everything else is drawn as in Grafana. What is not understood stays in the dashboard, and goes
             back with it.
           </p>
           <ul>
-            {#each lines(one.findings) as [what, where] (what)}
+            {#each groupByMessage(item.issues) as [message, locations] (message)}
               <li>
-                {what}
+                {message}
                 <span class="quiet">
-                  {where.slice(0, 5).join(', ')}{where.length > 5 ? ` and ${where.length - 5} more` : ''}
+                  {locations.slice(0, 5).join(', ')}{locations.length > 5
+                    ? ` and ${locations.length - 5} more`
+                    : ''}
                 </span>
               </li>
             {/each}
           </ul>
         {:else}<p>Saturn understands everything in it.</p>{/if}
-      {:else}<h2>{one.name}</h2>{/if}
-      {#if one.mistake}<Notice kind="bad">{one.mistake}</Notice>{/if}
+      {:else}<h2>{item.name}</h2>{/if}
+      {#if item.errorMessage}<Notice kind="bad">{item.errorMessage}</Notice>{/if}
     </section>
   {/each}
 </div>
@@ -136,7 +145,7 @@
   .paste {
     margin-top: 8px;
   }
-  .taken {
+  .imported {
     padding: 14px;
   }
   ul {

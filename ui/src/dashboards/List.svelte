@@ -1,54 +1,57 @@
+<!-- Lists the tenant's dashboards and the built-in ones. -->
 <script lang="ts">
   import Import from '@lucide/svelte/icons/import';
   import Plus from '@lucide/svelte/icons/plus';
-  import { get, reason } from '../api/client';
-  import { holds } from '../components/filter';
+  import { get, describeError } from '../api/client';
+  import { matchesFilter } from '../components/filter';
   import Notice from '../components/Notice.svelte';
-  import { go, link, place } from '../router.svelte';
-  import { may } from '../session.svelte';
+  import { navigate, link, route } from '../router.svelte';
+  import { hasScope } from '../session.svelte';
   import { ago } from '../time.svelte';
-  import { type Entry, list, save } from './model/api';
+  import { type DashboardSummary, listDashboards, saveDashboard } from './model/api';
 
-  let mistake = $state('');
-  let filter = $state(place.query.get('filter') ?? '');
-  const found = list().then(withData);
+  let errorMessage = $state('');
+  let filter = $state(route.query.get('filter') ?? '');
+  const request = listDashboards().then(groupDashboards);
 
-  /** What comes with Saturn is offered when there is something to show. */
-  async function withData(entries: Entry[]): Promise<{ own: Entry[]; ready: Entry[]; others: Entry[] }> {
+  /** Groups dashboards into the tenant's own, built-in ones that have data, and built-in ones that do not. */
+  async function groupDashboards(
+    entries: DashboardSummary[],
+  ): Promise<{ own: DashboardSummary[]; ready: DashboardSummary[]; others: DashboardSummary[] }> {
     const own = entries.filter(({ version }) => version > 0);
-    const shipped = entries.filter(({ version }) => version === 0);
+    const builtIn = entries.filter(({ version }) => version === 0);
     const hasData = await Promise.all(
-      shipped.map(
+      builtIn.map(
         async ({ needs }) =>
           (await get<unknown[]>('api/v1/series', { 'match[]': needs, limit: 1 })).data.length > 0,
       ),
     );
     return {
       own,
-      ready: shipped.filter((_, index) => hasData[index]),
-      others: shipped.filter((_, index) => !hasData[index]),
+      ready: builtIn.filter((_, index) => hasData[index]),
+      others: builtIn.filter((_, index) => !hasData[index]),
     };
   }
 
-  const isShown = ({ title, tags }: Entry) => holds(`${title} ${tags.join(' ')}`, filter);
+  const isShown = ({ title, tags }: DashboardSummary) => matchesFilter(`${title} ${tags.join(' ')}`, filter);
 
-  async function make(): Promise<void> {
+  async function create(): Promise<void> {
     try {
-      const { uid } = await save({
+      const { uid } = await saveDashboard({
         title: 'New dashboard',
         tags: [],
         panels: [],
         time: { from: 'now-1h', to: 'now' },
         schemaVersion: 39,
       });
-      go(`dashboards/${uid}`, { edit: 'yes' });
+      navigate(`dashboards/${uid}`, { edit: 'yes' });
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 </script>
 
-{#snippet entries(title: string, all: Entry[])}
+{#snippet entries(title: string, all: DashboardSummary[])}
   {const shown = $derived(all.filter(isShown))}
   {#if shown.length}
     <section aria-label={title}>
@@ -71,16 +74,16 @@
 <div class="stack">
   <div class="row spread">
     <h1>Dashboards</h1>
-    {#if may('rules')}
+    {#if hasScope('rules')}
       <div class="row">
         <a class="button" href={link('dashboards/import')}><Import size={16} /> Import from Grafana</a>
-        <button class="primary" onclick={make}><Plus size={16} /> New</button>
+        <button class="primary" onclick={create}><Plus size={16} /> New</button>
       </div>
     {/if}
   </div>
-  {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
   <input bind:value={filter} placeholder="Filter by title or tag" aria-label="Filter the dashboards" />
-  {#await found}
+  {#await request}
     <p class="quiet">…</p>
   {:then { own, ready, others }}
     {@render entries('Yours', own)}
@@ -92,7 +95,7 @@
       </details>
     {/if}
   {:catch error}
-    <Notice kind="bad">{reason(error)}</Notice>
+    <Notice kind="bad">{describeError(error)}</Notice>
   {/await}
 </div>
 

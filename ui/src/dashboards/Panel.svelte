@@ -1,21 +1,21 @@
-<!-- One panel: asks when it is seen, and shows the answer in the way that its type asks for. -->
+<!-- Dashboard panel. It runs its queries while it is visible and renders the view for its type. -->
 <script lang="ts">
   import Ellipsis from '@lucide/svelte/icons/ellipsis';
   import Info from '@lucide/svelte/icons/info';
   import TriangleAlert from '@lucide/svelte/icons/triangle-alert';
-  import { reason } from '../api/client';
-  import { withSteps } from '../api/query';
+  import { describeError } from '../api/client';
+  import { expandTimeVariables } from '../api/query';
   import Graph from '../charts/Graph.svelte';
   import Heatmap from '../charts/Heatmap.svelte';
-  import type { Mark } from '../charts/options';
+  import type { Annotation } from '../charts/options';
   import Menu from '../components/Menu.svelte';
-  import { go, link } from '../router.svelte';
-  import { may } from '../session.svelte';
+  import { navigate, link } from '../router.svelte';
+  import { hasScope } from '../session.svelte';
   import { time, zoom } from '../time.svelte';
-  import { load, type PanelData } from './data/data';
+  import { loadPanelData, type PanelData } from './data/data';
   import { asList, asObject, isKnownType, kindOf, type PanelJson } from './model/grafana';
   import { graphOf } from './data/graph';
-  import { interpolate, type Values } from './model/variables';
+  import { interpolate, type VariableValues } from './model/variables';
   import Alerts from './views/Alerts.svelte';
   import Bars from './views/Bars.svelte';
   import Gauges from './views/Gauges.svelte';
@@ -28,38 +28,38 @@
 
   interface Props {
     panel: PanelJson;
-    values: Values;
-    marks: Mark[];
+    values: VariableValues;
+    annotations: Annotation[];
     onedit?: () => void;
     onremove?: () => void;
   }
-  let { panel, values, marks, onedit, onremove }: Props = $props();
+  let { panel, values, annotations, onedit, onremove }: Props = $props();
 
-  const AHEAD = '300px';
+  const PRELOAD_MARGIN = '300px';
   const kind = $derived(kindOf(panel));
   const title = $derived(interpolate(panel.title ?? '', values, 'text'));
-  const asked = $derived(asList(panel.targets).filter(({ expr, hide }) => expr && !hide));
+  const targets = $derived(asList(panel.targets).filter(({ expr, hide }) => expr && !hide));
   let width = $state(0);
-  let isSeen = $state(false);
+  let isVisible = $state(false);
   let isTable = $state(false);
   let data = $state.raw<PanelData>();
-  let mistake = $state('');
+  let errorMessage = $state('');
 
   $effect(() => {
     const range = time.range;
-    if (!isSeen || width === 0 || !asked.length) return;
-    const stop = new AbortController();
-    load(panel, values, range, width, stop.signal).then(
-      (loaded) => ([data, mistake] = [loaded, '']),
-      (error) => stop.signal.aborted || (mistake = reason(error)),
+    if (!isVisible || width === 0 || !targets.length) return;
+    const controller = new AbortController();
+    loadPanelData(panel, values, range, width, controller.signal).then(
+      (loaded) => ([data, errorMessage] = [loaded, '']),
+      (error) => controller.signal.aborted || (errorMessage = describeError(error)),
     );
-    return () => stop.abort();
+    return () => controller.abort();
   });
 
-  function watch(node: HTMLElement): () => void {
+  function observeVisibility(node: HTMLElement): () => void {
     const observer = new IntersectionObserver(
-      (entries) => (isSeen = entries.some(({ isIntersecting }) => isIntersecting)),
-      { rootMargin: AHEAD },
+      (entries) => (isVisible = entries.some(({ isIntersecting }) => isIntersecting)),
+      { rootMargin: PRELOAD_MARGIN },
     );
     observer.observe(node);
     return () => observer.disconnect();
@@ -68,7 +68,7 @@
   const isEmpty = $derived(
     data &&
       !data.frames.some(({ fields }) => fields.some(({ values }) => values.length)) &&
-      !data.heat?.bounds.length,
+      !data.heatmap?.bounds.length,
   );
   const graph = $derived(data && kind === 'graph' ? graphOf(data.frames, panel) : undefined);
   const legend = $derived(asObject(asObject(panel.options).legend));
@@ -85,12 +85,12 @@
       asObject(panel.fieldConfig?.defaults).unit,
   );
 
-  let isMakingAlert = $state(false);
-  const asExplored = (expr = '') => withSteps(interpolate(expr, values), 60, time.range);
+  let isCreatingAlert = $state(false);
+  const expandQuery = (expr = '') => expandTimeVariables(interpolate(expr, values), 60, time.range);
 
   function explore(): void {
-    const queries = asked.map(({ expr }, index) => [index ? `q${index + 1}` : 'q', asExplored(expr)]);
-    go('explore', {
+    const queries = targets.map(({ expr }, index) => [index ? `q${index + 1}` : 'q', expandQuery(expr)]);
+    navigate('explore', {
       ...Object.fromEntries(queries),
       from: time.from,
       to: time.to === 'now' ? undefined : time.to,
@@ -103,7 +103,7 @@
   role="group"
   aria-label={title || 'Panel'}
   bind:clientWidth={width}
-  {@attach watch}
+  {@attach observeVisibility}
 >
   <header>
     <h2 {title}>{title}</h2>
@@ -116,9 +116,9 @@
     <Menu label="More about {title || 'this panel'}" side="right" kind="plain small icon more">
       {#snippet button()}<Ellipsis size={15} />{/snippet}
       {#snippet children(close)}
-        {#if asked.length}
+        {#if targets.length}
           <button class="item" onclick={explore}>Explore</button>
-          {#if may('rules')}<button class="item" onclick={() => (close(), (isMakingAlert = true))}>
+          {#if hasScope('rules')}<button class="item" onclick={() => (close(), (isCreatingAlert = true))}>
               Make an alert
             </button>{/if}
           {#if kind !== 'table'}<button class="item" onclick={() => ((isTable = !isTable), close())}>
@@ -134,9 +134,9 @@
     {#if kind === 'text'}<Text {panel} {values} />
     {:else if kind === 'alerts'}<Alerts />
     {:else if kind === 'links'}<a href={link('dashboards')}>All dashboards</a>
-    {:else if mistake}<p class="mistake" role="alert">{mistake}</p>
+    {:else if errorMessage}<p class="error" role="alert">{errorMessage}</p>
     {:else if kind === 'unknown'}<p class="quiet">Saturn has no panel of the type {panel.type}.</p>
-    {:else if !asked.length}<p class="quiet">This panel asks nothing that Saturn can answer.</p>
+    {:else if !targets.length}<p class="quiet">This panel asks nothing that Saturn can answer.</p>
     {:else if !data}<p class="quiet">…</p>
     {:else if isEmpty}<p class="quiet">No data in this time.</p>
     {:else if isTable || kind === 'table'}<Table {data} {panel} {values} />
@@ -146,15 +146,21 @@
     {:else if kind === 'pie'}<Pie {data} {panel} />
     {:else if kind === 'states'}<States {data} />
     {:else if kind === 'histogram'}<Histogram {data} {panel} />
-    {:else if kind === 'heatmap' && data.heat}<Heatmap
-        heat={data.heat}
+    {:else if kind === 'heatmap' && data.heatmap}<Heatmap
+        heatmap={data.heatmap}
         unit={String(unit ?? '')}
         onzoom={zoom}
       />
     {:else if graph}
       <Graph
         data={graph.data}
-        look={{ ...graph.look, range: data.range, marks, isIncomplete: data.isIncomplete, sync: 'dashboard' }}
+        options={{
+          ...graph.options,
+          range: data.range,
+          annotations,
+          isIncomplete: data.isIncomplete,
+          sync: 'dashboard',
+        }}
         legend={legendKind}
         onzoom={zoom}
       />
@@ -162,9 +168,9 @@
   </div>
   {#if !isKnownType(panel) && kind === 'graph'}<p class="quiet note">Not as in Grafana: {panel.type}</p>{/if}
 </section>
-{#if isMakingAlert}
-  {#await import('../alerts/CreateAlertDialog.svelte') then { default: AlertMaker }}
-    <AlertMaker query={asExplored(asked[0]?.expr)} onclose={() => (isMakingAlert = false)} />
+{#if isCreatingAlert}
+  {#await import('../alerts/CreateAlertDialog.svelte') then { default: CreateAlertDialog }}
+    <CreateAlertDialog query={expandQuery(targets[0]?.expr)} onclose={() => (isCreatingAlert = false)} />
   {/await}
 {/if}
 
@@ -201,7 +207,7 @@
     border-radius: 6px;
     background: var(--surface);
   }
-  /* With a mouse, the button is seen when it can be used. */
+  /* On devices with a mouse, the menu button appears only on hover or focus. */
   @media (hover: hover) {
     header :global(.menu) {
       opacity: 0;
@@ -218,7 +224,7 @@
     flex: 1;
     min-height: 0;
   }
-  .mistake {
+  .error {
     max-height: 100%;
     color: var(--bad);
     overflow: auto;

@@ -1,4 +1,4 @@
-<!-- Changes what a panel asks, and how it looks. Everything else is in its JSON. -->
+<!-- Dialog that edits a panel's queries and common options. Other options are edited as JSON. -->
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
   import Trash2 from '@lucide/svelte/icons/trash-2';
@@ -7,11 +7,11 @@
   import Notice from '../components/Notice.svelte';
   import { asList, asObject, type PanelJson, type Target } from './model/grafana';
   import Panel from './Panel.svelte';
-  import type { Values } from './model/variables';
+  import type { VariableValues } from './model/variables';
 
   interface Props {
     panel: PanelJson;
-    values: Values;
+    values: VariableValues;
     onsave: (panel: PanelJson) => void;
     onclose: () => void;
   }
@@ -43,10 +43,10 @@
     'celsius',
   ];
 
-  // svelte-ignore state_referenced_locally (the window is about the panel that it was opened for)
+  // svelte-ignore state_referenced_locally (the dialog keeps the panel that it was opened with)
   let draft = $state.raw<PanelJson>(panel);
   let json = $state('');
-  let mistake = $state('');
+  let errorMessage = $state('');
   const defaults = $derived(asObject(draft.fieldConfig?.defaults));
   const custom = $derived(asObject(defaults.custom));
   const targets = $derived(asList(draft.targets));
@@ -58,21 +58,21 @@
       ...draft,
       targets: targets.map((target, other) => (other === index ? { ...target, ...change } : target)),
     });
-  const number = (text: string) => (text.trim() === '' ? undefined : Number(text));
+  const parseNumber = (text: string) => (text.trim() === '' ? undefined : Number(text));
 
-  function takeJson(): void {
+  function applyJson(): void {
     try {
       draft = JSON.parse(json) as PanelJson;
-      mistake = '';
+      errorMessage = '';
     } catch (error) {
-      mistake = `This is no JSON: ${String(error)}`;
+      errorMessage = `This is no JSON: ${String(error)}`;
     }
   }
 </script>
 
 <Dialog title={panel.title ? `Edit ${panel.title}` : 'New panel'} isWide {onclose}>
   <div class="stack">
-    <div class="preview"><Panel panel={draft} {values} marks={[]} /></div>
+    <div class="preview"><Panel panel={draft} {values} annotations={[]} /></div>
     <div class="row">
       <label class="field">
         Title <input
@@ -107,14 +107,14 @@
         Min <input
           size="6"
           value={String(defaults.min ?? '')}
-          onchange={(event) => setDefault({ min: number(event.currentTarget.value) })}
+          onchange={(event) => setDefault({ min: parseNumber(event.currentTarget.value) })}
         />
       </label>
       <label class="field">
         Max <input
           size="6"
           value={String(defaults.max ?? '')}
-          onchange={(event) => setDefault({ max: number(event.currentTarget.value) })}
+          onchange={(event) => setDefault({ max: parseNumber(event.currentTarget.value) })}
         />
       </label>
       {#if draft.type === 'timeseries'}
@@ -184,9 +184,9 @@
     <details ontoggle={() => (json = JSON.stringify(draft, null, 2))}>
       <summary>JSON, as in Grafana</summary>
       <textarea class="mono" rows="14" aria-label="JSON of the panel" bind:value={json}></textarea>
-      <button class="small" onclick={takeJson}>Take it</button>
+      <button class="small" onclick={applyJson}>Take it</button>
     </details>
-    {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <div class="row">
       <button class="primary" onclick={() => onsave(draft)}>Done</button><button onclick={onclose}>
         Cancel

@@ -1,58 +1,58 @@
-<!-- What the dashboard is about: chosen in the address, so that a link has it. -->
+<!-- Selectors for dashboard variables. The selection is stored in the URL, so links include it. -->
 <script lang="ts">
   import ChevronDown from '@lucide/svelte/icons/chevron-down';
   import Menu from '../components/Menu.svelte';
-  import { change } from '../router.svelte';
-  import { ALL, isFixed, type Values, type Variable } from './model/variables';
+  import { updateQuery } from '../router.svelte';
+  import { ALL, isFixed, type VariableValues, type Variable } from './model/variables';
 
-  let { values }: { values: Values } = $props();
+  let { values }: { values: VariableValues } = $props();
 
-  const SHOWN = 200;
+  const OPTIONS_MAX = 200;
   let filter = $state('');
   const shown = $derived(Object.values(values).filter((variable) => !isFixed(variable)));
   const title = ({ json }: Variable) => (json.hide === 1 ? '' : json.label || json.name);
   const textOf = (value: string) => (value === ALL ? 'All' : value);
 
-  function choose({ json }: Variable, chosen: string[]): void {
-    change({ [`var-${json.name}`]: chosen }, true);
+  function select({ json }: Variable, selected: string[]): void {
+    updateQuery({ [`var-${json.name}`]: selected }, true);
   }
   function toggle(variable: Variable, value: string): void {
-    const { chosen } = variable;
-    if (value === ALL) choose(variable, [ALL]);
+    const { selected } = variable;
+    if (value === ALL) select(variable, [ALL]);
     else {
-      const others = chosen.filter((other) => other !== ALL && other !== value);
-      choose(variable, chosen.includes(value) && others.length ? others : [...others, value]);
+      const others = selected.filter((other) => other !== ALL && other !== value);
+      select(variable, selected.includes(value) && others.length ? others : [...others, value]);
     }
   }
 </script>
 
 <div class="row bar">
   {#each shown as variable (variable.json.name)}
-    {const { json, options, chosen } = $derived(variable)}
+    {const { json, options, selected } = $derived(variable)}
     <div class="row variable">
       {#if json.type === 'textbox'}
         <label class="row">
           {title(variable)}
           <input
-            value={chosen[0] ?? ''}
-            onchange={(event) => choose(variable, [event.currentTarget.value])}
+            value={selected[0] ?? ''}
+            onchange={(event) => select(variable, [event.currentTarget.value])}
           />
         </label>
       {:else if json.multi}
         <span>{title(variable)}</span>
-        <Menu label="{json.label || json.name}: {chosen.map(textOf).join(', ')}">
-          {#snippet button()}<span class="chosen">{chosen.map(textOf).join(', ') || '–'}</span>
+        <Menu label="{json.label || json.name}: {selected.map(textOf).join(', ')}">
+          {#snippet button()}<span class="selected">{selected.map(textOf).join(', ') || '–'}</span>
             <ChevronDown size={14} />{/snippet}
           {#snippet children()}
             <div class="options">
               <input bind:value={filter} placeholder="Filter" aria-label="Filter the options" />
               {#each [...(json.includeAll ? [ALL] : []), ...options]
                 .filter((option) => textOf(option).toLowerCase().includes(filter.toLowerCase()))
-                .slice(0, SHOWN) as option (option)}
+                .slice(0, OPTIONS_MAX) as option (option)}
                 <label class="row">
                   <input
                     type="checkbox"
-                    checked={chosen.includes(option)}
+                    checked={selected.includes(option)}
                     onchange={() => toggle(variable, option)}
                   />
                   {textOf(option)}
@@ -66,8 +66,8 @@
           {title(variable)}
           <select
             aria-label={json.label || json.name}
-            value={chosen[0]}
-            onchange={(event) => choose(variable, [event.currentTarget.value])}
+            value={selected[0]}
+            onchange={(event) => select(variable, [event.currentTarget.value])}
           >
             {#each [...(json.includeAll ? [ALL] : []), ...options] as option (option)}<option value={option}>
                 {textOf(option)}
@@ -89,7 +89,7 @@
   select {
     max-width: 260px;
   }
-  .chosen {
+  .selected {
     max-width: 220px;
     overflow: hidden;
     text-overflow: ellipsis;

@@ -1,14 +1,14 @@
-<!-- Asks questions in PromQL, each in a panel of its own. -->
+<!-- Explore page: runs ad hoc PromQL queries, each in its own panel. -->
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
   import TimePicker from '../components/TimePicker.svelte';
-  import { change, place } from '../router.svelte';
+  import { updateQuery, route } from '../router.svelte';
   import Panel from './Panel.svelte';
 
-  /** Questions are in the address as `q`, `q2`, `q3`, with their views in `view`, `view2`. */
+  /** The URL holds the queries in `q`, `q2`, `q3` and their views in `view`, `view2`, `view3`. */
   const suffix = (index: number) => (index === 0 ? '' : String(index + 1));
-  const numbers = $derived.by(() => {
-    const used = [...place.query.keys()]
+  const panelIndexes = $derived.by(() => {
+    const used = [...route.query.keys()]
       .flatMap((name) => /^q(\d*)$/.exec(name)?.[1] ?? [])
       .map((text) => Number(text || 1) - 1);
     return used.length ? used.sort((a, b) => a - b) : [0];
@@ -20,19 +20,23 @@
     <h1>Explore</h1>
     <TimePicker />
   </div>
-  {#each numbers as number (number)}
+  {#each panelIndexes as panelIndex (panelIndex)}
     <Panel
-      query={place.query.get(`q${suffix(number)}`) ?? ''}
-      view={place.query.get(`view${suffix(number)}`) ?? 'graph'}
-      onquery={(text) => change({ [`q${suffix(number)}`]: text || ' ' }, true)}
-      onview={(view) => change({ [`view${suffix(number)}`]: view === 'graph' ? undefined : view })}
-      onremove={numbers.length > 1
-        ? () => change({ [`q${suffix(number)}`]: undefined, [`view${suffix(number)}`]: undefined }, true)
+      query={route.query.get(`q${suffix(panelIndex)}`) ?? ''}
+      view={route.query.get(`view${suffix(panelIndex)}`) ?? 'graph'}
+      onquery={(text) => updateQuery({ [`q${suffix(panelIndex)}`]: text || ' ' }, true)}
+      onview={(view) => updateQuery({ [`view${suffix(panelIndex)}`]: view === 'graph' ? undefined : view })}
+      onremove={panelIndexes.length > 1
+        ? () =>
+            updateQuery(
+              { [`q${suffix(panelIndex)}`]: undefined, [`view${suffix(panelIndex)}`]: undefined },
+              true,
+            )
         : undefined}
     />
   {/each}
   <div>
-    <button onclick={() => change({ [`q${suffix((numbers.at(-1) ?? 0) + 1)}`]: ' ' })}>
+    <button onclick={() => updateQuery({ [`q${suffix((panelIndexes.at(-1) ?? 0) + 1)}`]: ' ' })}>
       <Plus size={16} /> Another question
     </button>
   </div>

@@ -1,48 +1,48 @@
-<!-- Finds metrics by a part of their names, says what they mean, and asks the question that suits them. -->
+<!-- Searches metrics by name, shows their help text and suggests queries that suit their type. -->
 <script lang="ts">
-  import { get, reason } from '../api/client';
+  import { get, describeError } from '../api/client';
   import { search } from '../api/search';
   import Notice from '../components/Notice.svelte';
 
-  let { text = '', onchoose }: { text?: string; onchoose: (query: string) => void } = $props();
+  let { text = '', onselect }: { text?: string; onselect: (query: string) => void } = $props();
 
   interface Metadata {
     type: string;
     help: string;
   }
-  const PAUSE_MS = 120;
-  const SHOWN = 30;
+  const DEBOUNCE_MS = 120;
+  const RESULTS_MAX = 30;
 
-  let typed = $derived(text);
+  let input = $derived(text);
   let names = $state<string[]>();
-  let about = $state.raw<Record<string, Metadata[]>>({});
-  let mistake = $state('');
+  let metadataByName = $state.raw<Record<string, Metadata[]>>({});
+  let errorMessage = $state('');
 
   void get<Record<string, Metadata[]>>('api/v1/metadata', { limit: 5000 }).then(
-    ({ data }) => (about = data),
+    ({ data }) => (metadataByName = data),
     () => {},
   );
 
   $effect(() => {
-    const stop = new AbortController();
-    const wanted = typed.trim();
+    const controller = new AbortController();
+    const term = input.trim();
     const timer = setTimeout(() => {
-      search('metric_names', wanted, {}, stop.signal).then(
-        (found) => ([names, mistake] = [found, '']),
-        (error) => stop.signal.aborted || (mistake = reason(error)),
+      search('metric_names', term, {}, controller.signal).then(
+        (matches) => ([names, errorMessage] = [matches, '']),
+        (error) => controller.signal.aborted || (errorMessage = describeError(error)),
       );
-    }, PAUSE_MS);
+    }, DEBOUNCE_MS);
     return () => {
       clearTimeout(timer);
-      stop.abort();
+      controller.abort();
     };
   });
 
   const baseOf = (name: string) => name.replace(/_(bucket|count|sum|total)$/, '');
-  const metadata = (name: string) => about[name]?.[0] ?? about[baseOf(name)]?.[0];
+  const metadata = (name: string) => metadataByName[name]?.[0] ?? metadataByName[baseOf(name)]?.[0];
 
-  /** Questions that people ask about such a metric. */
-  function questions(name: string): [string, string][] {
+  /** Returns the suggested queries for a metric as pairs of title and query. */
+  function suggestedQueries(name: string): [string, string][] {
     const type = metadata(name)?.type;
     if (name.endsWith('_bucket')) {
       const rate = `sum by (le) (rate(${name}[$__rate_interval]))`;
@@ -68,22 +68,22 @@
 
 <label class="field">
   Find a metric
-  <input bind:value={typed} placeholder="http requests" />
+  <input bind:value={input} placeholder="http requests" />
 </label>
-{#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+{#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
 {#if names?.length}
   <ul>
-    {#each names.slice(0, SHOWN) as name (name)}
-      {const known = $derived(metadata(name))}
+    {#each names.slice(0, RESULTS_MAX) as name (name)}
+      {const info = $derived(metadata(name))}
       <li>
         <div>
           <b class="mono">{name}</b>
-          {#if known}<span class="tag">{known.type}</span>{/if}
-          <div class="quiet">{known?.help ?? ''}</div>
+          {#if info}<span class="tag">{info.type}</span>{/if}
+          <div class="quiet">{info?.help ?? ''}</div>
         </div>
         <div class="row">
-          {#each questions(name) as [title, query] (title)}
-            <button class="small" aria-label="{title} of {name}" onclick={() => onchoose(query)}>
+          {#each suggestedQueries(name) as [title, query] (title)}
+            <button class="small" aria-label="{title} of {name}" onclick={() => onselect(query)}>
               {title}
             </button>
           {/each}
@@ -93,7 +93,7 @@
   </ul>
 {:else if names}
   <Notice>
-    {typed.trim()
+    {input.trim()
       ? 'No metric of the last hour has this in its name.'
       : 'This tenant has no samples of the last hour. The page Home says how to send some.'}
   </Notice>

@@ -1,28 +1,34 @@
-<!-- A question with its answer: as a graph, a heatmap or a table. -->
+<!-- One query with its result, shown as a graph, a heatmap, a table or statistics. -->
 <script lang="ts">
   import BellPlus from '@lucide/svelte/icons/bell-plus';
   import Copy from '@lucide/svelte/icons/copy';
   import History from '@lucide/svelte/icons/history';
   import Play from '@lucide/svelte/icons/play';
   import Trash2 from '@lucide/svelte/icons/trash-2';
-  import AlertMaker from '../alerts/CreateAlertDialog.svelte';
-  import { get, reason } from '../api/client';
-  import { marksWithin } from '../api/annotations';
+  import CreateAlertDialog from '../alerts/CreateAlertDialog.svelte';
+  import { get, describeError } from '../api/client';
+  import { fetchAnnotations } from '../api/annotations';
   import { type Matrix, queryInstant, queryRange, stepFor } from '../api/query';
   import Graph from '../charts/Graph.svelte';
   import Heatmap from '../charts/Heatmap.svelte';
-  import type { Mark } from '../charts/options';
-  import { heatOfBuckets, heatOfHistograms, shortNames, toColumns, type Series } from '../charts/series';
-  import { unitOf } from '../charts/units';
+  import type { Annotation } from '../charts/options';
+  import {
+    heatmapFromBuckets,
+    heatmapFromHistograms,
+    shortNames,
+    toColumns,
+    type Series,
+  } from '../charts/series';
+  import { inferUnit } from '../charts/units';
   import Menu from '../components/Menu.svelte';
   import Notice from '../components/Notice.svelte';
-  import { may } from '../session.svelte';
+  import { hasScope } from '../session.svelte';
   import { time, zoom } from '../time.svelte';
   import MetricFinder from './MetricFinder.svelte';
   import QueryField from './QueryField.svelte';
   import ResultTable from './ResultTable.svelte';
   import Statistics from './Statistics.svelte';
-  import { asCurl, asTable, copy, download, remember, remembered } from './share';
+  import { asCurl, asCsv, copy, download, addToHistory, queryHistory } from './share';
 
   interface Props {
     query: string;
@@ -39,56 +45,56 @@
     ['table', 'Table'],
     ['cost', 'What it read'],
   ];
-  /** More lines than this make a graph slow, and nobody can tell them apart. */
+  /** More lines make a graph slow and unreadable. */
   const LINES_MAX = 500;
 
-  const asked = $derived(query.trim());
+  const expr = $derived(query.trim());
   let field: QueryField;
   let width = $state(0);
   let isStacked = $state(false);
-  let isMakingAlert = $state(false);
+  let isCreatingAlert = $state(false);
   let isBusy = $state(false);
   let seconds = $state(0);
-  let mistake = $state('');
+  let errorMessage = $state('');
   let matrix = $state.raw<Matrix>();
   let vector = $state.raw<Series[]>();
   let warnings = $state.raw<string[]>([]);
-  let marks = $state.raw<Mark[]>([]);
+  let annotations = $state.raw<Annotation[]>([]);
 
   $effect(() => {
     const range = time.range;
-    if (!asked || view === 'cost' || width === 0) return;
-    const stop = new AbortController();
-    void ask(range, stop.signal);
-    return () => stop.abort();
+    if (!expr || view === 'cost' || width === 0) return;
+    const controller = new AbortController();
+    void runQuery(range, controller.signal);
+    return () => controller.abort();
   });
 
-  async function ask(range: { start: number; end: number }, signal: AbortSignal): Promise<void> {
+  async function runQuery(range: { start: number; end: number }, signal: AbortSignal): Promise<void> {
     isBusy = true;
-    const began = performance.now();
+    const startedAt = performance.now();
     try {
       if (view === 'table') {
-        const answer = await queryInstant(asked, range, signal);
-        const { resultType, result } = answer.data;
+        const response = await queryInstant(expr, range, signal);
+        const { resultType, result } = response.data;
         vector =
           resultType === 'vector' || resultType === 'matrix'
             ? result
             : [{ metric: {}, value: result as unknown as [number, string] }];
-        warnings = answer.warnings;
+        warnings = response.warnings;
       } else {
         const step = stepFor(range, Math.min(1000, width / 2));
-        const [answer, found] = await Promise.all([
-          queryRange(asked, range, step, signal),
-          marksWithin(range, signal),
+        const [response, loadedAnnotations] = await Promise.all([
+          queryRange(expr, range, step, signal),
+          fetchAnnotations(range, signal),
         ]);
-        [matrix, marks, warnings] = [answer, found, answer.warnings];
+        [matrix, annotations, warnings] = [response, loadedAnnotations, response.warnings];
       }
-      seconds = (performance.now() - began) / 1000;
-      mistake = '';
-      remember(asked);
+      seconds = (performance.now() - startedAt) / 1000;
+      errorMessage = '';
+      addToHistory(expr);
     } catch (error) {
       if (signal.aborted) return;
-      mistake = reason(error);
+      errorMessage = describeError(error);
     } finally {
       if (!signal.aborted) isBusy = false;
     }
@@ -105,46 +111,46 @@
       matrix.step,
       shortNames(
         shown.map(({ metric }) => metric),
-        asked,
+        expr,
       ),
     );
   });
   const hasHistograms = $derived(series.some(({ histograms }) => histograms));
   const hasBuckets = $derived(series.length > 1 && series.every(({ metric }) => 'le' in metric));
-  const heat = $derived(
+  const heatmap = $derived(
     matrix && (hasHistograms || hasBuckets)
       ? hasHistograms
-        ? heatOfHistograms(series, matrix.start, matrix.end, matrix.step)
-        : heatOfBuckets(columns)
+        ? heatmapFromHistograms(series, matrix.start, matrix.end, matrix.step)
+        : heatmapFromBuckets(columns)
       : undefined,
   );
   const shownView = $derived(view === 'graph' && hasHistograms ? 'heatmap' : view);
-  const look = $derived({
-    unit: unitOf(asked),
-    marks,
+  const graphOptions = $derived({
+    unit: inferUnit(expr),
+    annotations,
     isIncomplete: matrix?.isIncomplete,
     columns: isStacked ? columns.columns.map(() => ({ stack: 'all', fill: 0.35 })) : undefined,
   });
 
   async function format(): Promise<void> {
     try {
-      onquery((await get<string>('api/v1/format_query', { query: asked })).data);
+      onquery((await get<string>('api/v1/format_query', { query: expr })).data);
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 </script>
 
 <section class="card panel stack" bind:clientWidth={width} aria-label="Question">
-  <div class="row ask">
-    <QueryField bind:this={field} text={asked} onrun={onquery} />
+  <div class="row query">
+    <QueryField bind:this={field} text={expr} onrun={onquery} />
     <button class="primary" onclick={() => field.run()}><Play size={15} /> Run</button>
     <Menu label="Earlier questions" side="right" kind="icon">
       {#snippet button()}<History size={16} />{/snippet}
       {#snippet children(close)}
         <div class="history">
-          {#each remembered() as earlier (earlier)}
-            <button class="item mono" onclick={() => (onquery(earlier), close())}>{earlier}</button>
+          {#each queryHistory() as pastQuery (pastQuery)}
+            <button class="item mono" onclick={() => (onquery(pastQuery), close())}>{pastQuery}</button>
           {:else}<p class="quiet">No questions yet.</p>{/each}
         </div>
       {/snippet}
@@ -154,8 +160,8 @@
       </button>{/if}
   </div>
 
-  {#if !asked}
-    <MetricFinder onchoose={onquery} />
+  {#if !expr}
+    <MetricFinder onselect={onquery} />
   {:else}
     <div class="row spread">
       <div class="row tabs" role="group" aria-label="View">
@@ -174,25 +180,25 @@
       </div>
       <div class="row">
         <span class="quiet" role="status">
-          {#if isBusy}…{:else if view !== 'cost' && !mistake}{view === 'table'
+          {#if isBusy}…{:else if view !== 'cost' && !errorMessage}{view === 'table'
               ? (vector?.length ?? 0)
               : series.length} series in {seconds.toFixed(2)} s{/if}
         </span>
         <button class="small" onclick={format}>Format</button>
-        {#if may('rules')}<button class="small" onclick={() => (isMakingAlert = true)}>
+        {#if hasScope('rules')}<button class="small" onclick={() => (isCreatingAlert = true)}>
             <BellPlus size={14} /> Make an alert
           </button>{/if}
         <Menu label="Share" side="right" kind="small">
           {#snippet button()}<Copy size={14} /> Share{/snippet}
           {#snippet children(close)}
             <button class="item" onclick={() => (copy(location.href), close())}>Copy the link</button>
-            <button class="item" onclick={() => (copy(asCurl(asked, time.range)), close())}>
+            <button class="item" onclick={() => (copy(asCurl(expr, time.range)), close())}>
               Copy as curl
             </button>
             <button
               class="item"
               disabled={!matrix}
-              onclick={() => (download('query.csv', asTable(columns)), close())}
+              onclick={() => (download('query.csv', asCsv(columns)), close())}
             >
               Download as CSV
             </button>
@@ -200,24 +206,24 @@
         </Menu>
       </div>
     </div>
-    {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     {#each warnings as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
     {#if view === 'cost'}
-      <Statistics query={asked} />
+      <Statistics query={expr} />
     {:else if shownView === 'table'}
       {#if vector}<ResultTable series={vector} />{/if}
-    {:else if matrix && !series.length && !mistake}
+    {:else if matrix && !series.length && !errorMessage}
       <Notice>Nothing in this time. Choose a longer one, or look at what there is:</Notice>
       <MetricFinder
-        onchoose={onquery}
-        text={/[a-zA-Z_:][\w:]{3,}/.exec(asked.replace(/\w+\s*\(/g, ''))?.[0] ?? ''}
+        onselect={onquery}
+        text={/[a-zA-Z_:][\w:]{3,}/.exec(expr.replace(/\w+\s*\(/g, ''))?.[0] ?? ''}
       />
     {:else if shownView === 'heatmap'}
-      {#if heat}
+      {#if heatmap}
         <Heatmap
-          {heat}
+          {heatmap}
           height={340}
-          unit={unitOf(asked) || (asked.includes('_seconds') ? 's' : '')}
+          unit={inferUnit(expr) || (expr.includes('_seconds') ? 's' : '')}
           onzoom={zoom}
         />
       {:else if matrix}
@@ -231,24 +237,24 @@
       {#if series.length > LINES_MAX}<Notice>
           The graph shows the first {LINES_MAX} of {series.length} series. <code>topk(10, …)</code> finds the largest.
         </Notice>{/if}
-      <Graph data={columns} {look} height={300} onzoom={zoom} />
+      <Graph data={columns} options={graphOptions} height={300} onzoom={zoom} />
     {/if}
   {/if}
 </section>
-{#if isMakingAlert}<AlertMaker query={asked} onclose={() => (isMakingAlert = false)} />{/if}
+{#if isCreatingAlert}<CreateAlertDialog query={expr} onclose={() => (isCreatingAlert = false)} />{/if}
 
 <style>
   .panel {
     padding: 12px;
   }
-  .ask {
+  .query {
     flex-wrap: nowrap;
     align-items: flex-start;
   }
-  .ask button {
+  .query button {
     min-height: 38px;
   }
-  .ask :global(.menu button) {
+  .query :global(.menu button) {
     min-height: 38px;
   }
   .history {

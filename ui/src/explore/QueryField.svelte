@@ -1,4 +1,4 @@
-<!-- Takes PromQL. A plain field works until the editor is there. -->
+<!-- PromQL input. A plain text area is used until the editor has loaded. -->
 <script lang="ts">
   import type { Editor } from './editor';
 
@@ -9,36 +9,36 @@
   }
   let { text, label = 'PromQL query', onrun }: Props = $props();
 
-  let written = $derived(text);
+  let draft = $derived(text);
   let host: HTMLDivElement;
-  let plain = $state<HTMLTextAreaElement>();
+  let textarea = $state<HTMLTextAreaElement>();
   let editor = $state.raw<Editor>();
 
   $effect(() => {
-    let isGone = false;
+    let isDestroyed = false;
     void import('./editor').then(({ openEditor }) => {
-      if (isGone) return;
-      const isFocused = document.activeElement === plain;
+      if (isDestroyed) return;
+      const isFocused = document.activeElement === textarea;
       editor = openEditor(host, {
-        text: written,
-        cursor: plain?.selectionStart ?? written.length,
+        text: draft,
+        cursor: textarea?.selectionStart ?? draft.length,
         label,
-        onchange: (text) => (written = text),
-        onrun: () => onrun(written.trim()),
+        onchange: (text) => (draft = text),
+        onrun: () => onrun(draft.trim()),
       });
       if (isFocused) editor.focus();
     });
     return () => {
-      isGone = true;
+      isDestroyed = true;
       editor?.close();
     };
   });
   $effect(() => {
-    if (editor) editor.text = written;
+    if (editor) editor.text = draft;
   });
 
   export function run(): void {
-    onrun(written.trim());
+    onrun(draft.trim());
   }
 </script>
 
@@ -46,8 +46,8 @@
   <div bind:this={host}></div>
   {#if !editor}
     <textarea
-      bind:this={plain}
-      bind:value={written}
+      bind:this={textarea}
+      bind:value={draft}
       rows="1"
       aria-label={label}
       spellcheck="false"

@@ -1,9 +1,9 @@
-<!-- The values of a moment, to sort and to filter. -->
+<!-- Sortable, filterable table of an instant query's result. -->
 <script lang="ts">
-  import { holds } from '../components/filter';
-  import Wide from '../components/ScrollArea.svelte';
-  import { nameOf, type Series, toNumber } from '../charts/series';
-  import { digits } from '../charts/units';
+  import { matchesFilter } from '../components/filter';
+  import ScrollArea from '../components/ScrollArea.svelte';
+  import { seriesName, type Series, parseValue } from '../charts/series';
+  import { formatNumber } from '../charts/units';
 
   let { series }: { series: Series[] } = $props();
 
@@ -18,22 +18,22 @@
   }
   const rows = $derived(
     series.map(({ metric, value, histogram, values }): Row => {
-      const name = nameOf(metric);
+      const name = seriesName(metric);
       if (histogram) {
         const { count, sum } = histogram[1];
         return {
           name,
-          value: `histogram: ${count} with the sum ${digits(toNumber(sum))}`,
-          number: toNumber(count),
+          value: `histogram: ${count} with the sum ${formatNumber(parseValue(sum))}`,
+          number: parseValue(count),
         };
       }
       const text = value?.[1] ?? values?.map(([, text]) => text).join(' ') ?? '';
-      return { name, value: text, number: toNumber(text) };
+      return { name, value: text, number: parseValue(text) };
     }),
   );
   const shown = $derived.by(() => {
-    const found = rows.filter(({ name }) => holds(name, filter));
-    return isLargestFirst ? found.sort((a, b) => b.number - a.number) : found;
+    const matching = rows.filter(({ name }) => matchesFilter(name, filter));
+    return isLargestFirst ? matching.sort((a, b) => b.number - a.number) : matching;
   });
 </script>
 
@@ -44,7 +44,7 @@
   </button>
   {#if shown.length !== rows.length}<span class="quiet">{shown.length} of {rows.length}</span>{/if}
 </div>
-<Wide label="Values">
+<ScrollArea label="Values">
   <table>
     <thead><tr><th>Series</th><th class="number">Value</th></tr></thead>
     <tbody>
@@ -53,7 +53,7 @@
       {/each}
     </tbody>
   </table>
-</Wide>
+</ScrollArea>
 {#if shown.length > ROWS_MAX}<p class="quiet">and {shown.length - ROWS_MAX} more</p>{/if}
 
 <style>

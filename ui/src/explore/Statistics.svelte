@@ -1,15 +1,15 @@
-<!-- What a query reads, and where its time goes, on which node. -->
+<!-- Query statistics: the data that a query reads, its timings, and its trace across nodes. -->
 <script lang="ts">
-  import { post, reason, type Span } from '../api/client';
-  import { queryRange, stepFor, withSteps } from '../api/query';
-  import { digits, formatValue } from '../charts/units';
+  import { post, describeError, type Span } from '../api/client';
+  import { queryRange, stepFor, expandTimeVariables } from '../api/query';
+  import { formatNumber, formatValue } from '../charts/units';
   import Notice from '../components/Notice.svelte';
-  import Wide from '../components/ScrollArea.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
   import { time } from '../time.svelte';
 
   let { query }: { query: string } = $props();
 
-  interface Read {
+  interface SelectorRead {
     selector: string;
     start: string;
     end: string;
@@ -22,34 +22,39 @@
     samples: { totalQueryableSamples: number; peakSamples: number };
   }
 
-  const found = $derived(look(query, time.range));
+  const request = $derived(loadStatistics(query, time.range));
 
-  async function look(query: string, range: { start: number; end: number }) {
+  async function loadStatistics(query: string, range: { start: number; end: number }) {
     const step = stepFor(range, 300);
-    const asked = { query: withSteps(query, step, range), start: range.start, end: range.end, step };
-    const explained = await post<{ reads: Read[] }>('api/v1/explain_query', asked);
-    const answer = await queryRange(query, range, step, undefined, { stats: 'all', trace: '1' });
-    const { stats } = answer.data as unknown as { stats: Stats };
-    return { reads: explained.data.reads, stats, trace: answer.trace };
+    const parameters = {
+      query: expandTimeVariables(query, step, range),
+      start: range.start,
+      end: range.end,
+      step,
+    };
+    const explained = await post<{ reads: SelectorRead[] }>('api/v1/explain_query', parameters);
+    const response = await queryRange(query, range, step, undefined, { stats: 'all', trace: '1' });
+    const { stats } = response.data as unknown as { stats: Stats };
+    return { reads: explained.data.reads, stats, trace: response.trace };
   }
 </script>
 
-{#snippet span(part: Span, whole: number)}
+{#snippet span(part: Span, totalMs: number)}
   <li>
     <div class="span">
       <span class="mono">{part.message}</span>
-      <span class="quiet">{digits(part.duration_msec)} ms</span>
-      <i style:width="{Math.max(0.5, (part.duration_msec / whole) * 100)}%"></i>
+      <span class="quiet">{formatNumber(part.duration_msec)} ms</span>
+      <i style:width="{Math.max(0.5, (part.duration_msec / totalMs) * 100)}%"></i>
     </div>
     {#if part.children?.length}
       <ul>
-        {#each part.children as child, index (index)}{@render span(child, whole)}{/each}
+        {#each part.children as child, index (index)}{@render span(child, totalMs)}{/each}
       </ul>
     {/if}
   </li>
 {/snippet}
 
-{#await found}
+{#await request}
   <p class="quiet">Running the query without earlier answers …</p>
 {:then { reads, stats, trace }}
   <p>
@@ -61,7 +66,7 @@
     were looked at, and at most
     {formatValue(stats.samples.peakSamples)} in memory.
   </p>
-  <Wide label="What is read">
+  <ScrollArea label="What is read">
     <table>
       <thead>
         <tr>
@@ -81,13 +86,13 @@
         {/each}
       </tbody>
     </table>
-  </Wide>
+  </ScrollArea>
   {#if trace}
     <h2>Where the time went</h2>
     <ul class="tree">{@render span(trace, trace.duration_msec || 1)}</ul>
   {/if}
 {:catch error}
-  <Notice kind="bad">{reason(error)}</Notice>
+  <Notice kind="bad">{describeError(error)}</Notice>
 {/await}
 
 <style>

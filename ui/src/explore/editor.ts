@@ -1,7 +1,8 @@
 /**
- * The field for PromQL. It lies in a shadow root: there, its styles need no exception from the server's policy.
+ * CodeMirror editor for PromQL. It is mounted in a shadow root, where its styles need no exception from the
+ * server's content security policy.
  *
- * This part is large, so it is loaded when somebody writes a query.
+ * This module is large, so it is loaded on demand.
  */
 import {
   autocompletion,
@@ -28,19 +29,19 @@ import { search } from '../api/search';
 type Metadata = Record<string, { type: string; help: string }[]>;
 type Matcher = { name: string; value: string; type: string | number };
 
-/** What completion asks the server. It searches for what is typed, so the number of names does not matter. */
-class Names implements PrometheusClient {
-  /** What stands before the cursor. */
-  typed = '';
+/** Completion source that searches on the server for the typed text, so it scales to any number of names. */
+class CompletionClient implements PrometheusClient {
+  /** The word before the cursor. */
+  prefix = '';
   #metadata: Promise<Metadata> | undefined;
 
-  metricNames = () => search('metric_names', this.typed);
+  metricNames = () => search('metric_names', this.prefix);
   labelNames = (metric?: string) =>
-    search('label_names', this.typed, metric ? { 'match[]': `{__name__="${metric}"}` } : {});
+    search('label_names', this.prefix, metric ? { 'match[]': `{__name__="${metric}"}` } : {});
 
   labelValues(label: string, metric?: string, _matchers?: Matcher[]): Promise<string[]> {
     const selector = metric ? `{__name__="${metric}"}` : undefined;
-    return search('label_values', this.typed, { label, 'match[]': selector });
+    return search('label_values', this.prefix, { label, 'match[]': selector });
   }
 
   metricMetadata(): Promise<Metadata> {
@@ -55,13 +56,13 @@ class Names implements PrometheusClient {
   flags = () => Promise.resolve({});
 }
 
-/** Completes as Prometheus's own page does, but asks again with each letter. */
+/** Uses Prometheus's completion strategy, but queries the server again on every keystroke. */
 function completion(): CompleteStrategy {
-  const names = new Names();
-  const strategy = newCompleteStrategy({ remote: names });
+  const client = new CompletionClient();
+  const strategy = newCompleteStrategy({ remote: client });
   return {
     async promQL(context) {
-      names.typed = context.matchBefore(/[\w:.-]+$/)?.text ?? '';
+      client.prefix = context.matchBefore(/[\w:.-]+$/)?.text ?? '';
       const result = await strategy.promQL(context);
       return result && { ...result, validFor: undefined };
     },
@@ -150,7 +151,7 @@ export function openEditor(
         EditorView.lineWrapping,
         placeholder('rate(http_requests_total[5m])'),
         EditorView.contentAttributes.of({ 'aria-label': options.label }),
-        // The list of completions takes Enter first.
+        // An open completion list handles Enter first.
         keymap.of([...completionKeymap, ...closeBracketsKeymap, ...historyKeymap, ...lintKeymap]),
         Prec.low(
           keymap.of([

@@ -1,29 +1,29 @@
-/** What leaves the page: copies, files, and the questions that this browser remembers. */
+/** Query history, and export of queries and results to the clipboard and to files. */
 import type { Columns } from '../charts/series';
 import { currentTenant } from '../session.svelte';
-import type { Range } from '../time.svelte';
+import type { TimeRange } from '../time.svelte';
 
-const REMEMBERED_MAX = 50;
-const KEY = 'saturn.questions';
+const HISTORY_MAX = 50;
+const HISTORY_KEY = 'saturn.questions';
 
-export function remembered(): string[] {
+export function queryHistory(): string[] {
   try {
-    return JSON.parse(localStorage.getItem(KEY) ?? '[]') as string[];
+    return JSON.parse(localStorage.getItem(HISTORY_KEY) ?? '[]') as string[];
   } catch {
     return [];
   }
 }
 
-export function remember(question: string): void {
-  const others = remembered().filter((other) => other !== question);
-  localStorage.setItem(KEY, JSON.stringify([question, ...others].slice(0, REMEMBERED_MAX)));
+export function addToHistory(query: string): void {
+  const others = queryHistory().filter((other) => other !== query);
+  localStorage.setItem(HISTORY_KEY, JSON.stringify([query, ...others].slice(0, HISTORY_MAX)));
 }
 
 export function copy(text: string): void {
   void navigator.clipboard.writeText(text);
 }
 
-export function asCurl(query: string, { start, end }: Range): string {
+export function asCurl(query: string, { start, end }: TimeRange): string {
   const url = new URL('api/v1/query_range', new URL('.', document.baseURI));
   const quote = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
   const step = Math.max(1, Math.round((end - start) / 300));
@@ -33,16 +33,16 @@ export function asCurl(query: string, { start, end }: Range): string {
   );
 }
 
-/** A column for each series, a row for each step. */
-export function asTable({ times, columns }: Columns): string {
+/** Formats the data as CSV, with a column for each series and a row for each step. */
+export function asCsv({ times, columns }: Columns): string {
   const cell = (text: string) => (/[",\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text);
-  const head = ['time', ...columns.map(({ name }) => cell(name))].join(',');
+  const header = ['time', ...columns.map(({ name }) => cell(name))].join(',');
   const rows = times.map((time, step) =>
     [new Date(time * 1000).toISOString(), ...columns.map(({ values }) => String(values[step] ?? ''))].join(
       ',',
     ),
   );
-  return [head, ...rows, ''].join('\n');
+  return [header, ...rows, ''].join('\n');
 }
 
 export function download(name: string, text: string): void {

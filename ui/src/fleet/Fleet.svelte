@@ -1,39 +1,42 @@
-<!-- The hosts that run the agent, and how far their remote configurations have come. -->
+<!-- Fleet page: the hosts that run the agent, and the rollout status of remote configurations. -->
 <script lang="ts">
-  import { get, reason } from '../api/client';
+  import { get, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import LabelTags from '../components/LabelTags.svelte';
   import Notice from '../components/Notice.svelte';
-  import Wide from '../components/ScrollArea.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
   import { link } from '../router.svelte';
   import { currentTenant } from '../session.svelte';
   import { ago, poll } from '../time.svelte';
-  import { type FleetReport, troubles } from './status';
+  import { type FleetStatus, formatProblems } from './status';
 
-  const RENEW_MS = 5000;
-  const SHOWN = 200;
+  const POLL_INTERVAL_MS = 5000;
+  const AGENTS_MAX = 200;
 
-  let fleet = $state.raw<FleetReport>();
-  let mistake = $state('');
+  let fleet = $state.raw<FleetStatus>();
+  let errorMessage = $state('');
   let filter = $state('');
 
   const endpoint = $derived(new URL(`t/${encodeURIComponent(currentTenant())}`, document.baseURI).href);
 
-  async function look(): Promise<void> {
+  async function refresh(): Promise<void> {
     const label = filter
       .split(/[\s,]+/)
       .filter(Boolean)
       .map((word) => (word.includes('=') ? word : `instance=${word}`));
     try {
-      [fleet, mistake] = [(await get<FleetReport>('api/v1/agents', { label, limit: SHOWN })).data, ''];
+      [fleet, errorMessage] = [
+        (await get<FleetStatus>('api/v1/agents', { label, limit: AGENTS_MAX })).data,
+        '',
+      ];
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 
   $effect(() => {
-    void look();
-    return poll(look, RENEW_MS);
+    void refresh();
+    return poll(refresh, POLL_INTERVAL_MS);
   });
 </script>
 
@@ -47,7 +50,7 @@
       onchange={(event) => (filter = event.currentTarget.value)}
     />
   </div>
-  {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
   {#if fleet}
     {#if fleet.silent}
       <Notice kind="bad">Silent: {fleet.silent} of {fleet.total} hosts.</Notice>
@@ -56,7 +59,7 @@
       <Notice kind="warn">The rollout of {config.id} stopped because of {config.reason}</Notice>
     {/each}
     {#if fleet.configs.length}
-      <Wide label="Remote configurations" isCard>
+      <ScrollArea label="Remote configurations" isCard>
         <table>
           <thead>
             <tr>
@@ -88,9 +91,9 @@
             {/each}
           </tbody>
         </table>
-      </Wide>
+      </ScrollArea>
     {/if}
-    <Wide label="Hosts" isCard>
+    <ScrollArea label="Hosts" isCard>
       <table>
         <thead>
           <tr>
@@ -125,15 +128,15 @@
               </td>
               <td><LabelTags labels={{ ...agent.labels, ...agent.tags }} /></td>
             </tr>
-            {#if troubles(agent)}<tr>
-                <td class="troubles"></td><td colspan="7" class="quiet troubles">{troubles(agent)}</td>
+            {#if formatProblems(agent)}<tr>
+                <td class="problems"></td><td colspan="7" class="quiet problems">{formatProblems(agent)}</td>
               </tr>{/if}
           {:else}<tr>
               <td colspan="8">{filter ? 'No host matches.' : 'No agent has reported yet.'}</td>
             </tr>{/each}
         </tbody>
       </table>
-    </Wide>
+    </ScrollArea>
     <p class="quiet">
       {#if fleet.total > fleet.agents.length}These are {fleet.agents.length} of {fleet.total} hosts, those with
         trouble first.{/if}
@@ -146,13 +149,13 @@
   td {
     white-space: nowrap;
   }
-  .troubles {
+  .problems {
     padding-top: 0;
     border-top: 0;
     white-space: pre-line;
   }
   p,
-  .troubles {
+  .problems {
     overflow-wrap: anywhere;
   }
 </style>

@@ -1,11 +1,11 @@
-/** What `api/v1/agents` answers. */
-type Pairs = Record<string, string>;
+/** Response types of `api/v1/agents`. */
+type StringMap = Record<string, string>;
 
 interface Agent {
   name: string;
-  labels: Pairs;
-  tags: Pairs;
-  facts: Pairs;
+  labels: StringMap;
+  tags: StringMap;
+  facts: StringMap;
   lastSeenMs: number;
   isSilent: boolean;
   clockOffsetMs: number;
@@ -18,9 +18,9 @@ interface Agent {
   refused: { id: string; reason: string } | null;
 }
 
-interface Config {
+interface RemoteConfig {
   id: string;
-  selector: Pairs;
+  selector: StringMap;
   by: string;
   state: string;
   reason: string | null;
@@ -29,14 +29,14 @@ interface Config {
   failed: number;
 }
 
-export interface FleetReport {
+export interface FleetStatus {
   agents: Agent[];
   total: number;
   silent: number;
-  configs: Config[];
+  configs: RemoteConfig[];
 }
 
-/** A line for each thing that is wrong. */
-export function troubles({ problems, refused }: Agent): string {
+/** Formats an agent's problems, one on each line. */
+export function formatProblems({ problems, refused }: Agent): string {
   return [...problems, ...(refused ? [`Refused ${refused.id}: ${refused.reason}`] : [])].join('\n');
 }

@@ -1,4 +1,4 @@
-<!-- How to send metrics here, ready to copy. -->
+<!-- Configuration snippets for sending metrics to this server. -->
 <script lang="ts">
   import { currentTenant } from '../session.svelte';
 

@@ -1,50 +1,50 @@
-<!-- The first page: how everything is, and where to go from here. In the demo, a tour. -->
+<!-- Home page: status overview and links to dashboards. In the demo, it also shows the tour. -->
 <script lang="ts">
-  import { type ActiveAlert, activeAlerts } from '../alerts/alerts';
-  import { get, reason } from '../api/client';
+  import { type ActiveAlert, fetchActiveAlerts } from '../alerts/alerts';
+  import { get, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
-  import type { RingReport } from '../cluster/status';
+  import type { RingStatus } from '../cluster/status';
   import Notice from '../components/Notice.svelte';
   import { link } from '../router.svelte';
-  import { currentTenant, maySeeCluster, session } from '../session.svelte';
+  import { currentTenant, canViewCluster, session } from '../session.svelte';
   import { poll } from '../time.svelte';
-  import Senders from './ClientSetup.svelte';
+  import ClientSetup from './ClientSetup.svelte';
 
-  const RENEW_MS = 10_000;
+  const POLL_INTERVAL_MS = 10_000;
 
-  let ring = $state.raw<RingReport>();
+  let ring = $state.raw<RingStatus>();
   let alerts = $state.raw<ActiveAlert[]>();
   let series = $state<number>();
   let dashboards = $state.raw<{ uid: string; title: string; needs?: string }[]>([]);
-  let mistake = $state('');
+  let errorMessage = $state('');
 
-  /** Each figure by itself: what cannot be known is not shown, and says so. */
-  function look(): void {
-    const told = (error: unknown) => (mistake = reason(error));
-    activeAlerts().then(
-      ({ data }) => ([alerts, mistake] = [data.alerts.filter(({ state }) => state === 'firing'), '']),
-      (error) => ((alerts = undefined), told(error)),
+  /** Loads each statistic independently, so that one failed request does not hide the others. */
+  function refresh(): void {
+    const showError = (error: unknown) => (errorMessage = describeError(error));
+    fetchActiveAlerts().then(
+      ({ data }) => ([alerts, errorMessage] = [data.alerts.filter(({ state }) => state === 'firing'), '']),
+      (error) => ((alerts = undefined), showError(error)),
     );
     get<{ series: number }>('api/v1/cardinality/metrics', { limit: 1 }).then(
       ({ data }) => (series = data.series),
       () => (series = undefined),
     );
-    if (maySeeCluster()) get<RingReport>('api/v1/status/ring').then(({ data }) => (ring = data), told);
+    if (canViewCluster()) get<RingStatus>('api/v1/status/ring').then(({ data }) => (ring = data), showError);
   }
 
   $effect(() => {
-    look();
-    return poll(look, RENEW_MS);
+    refresh();
+    return poll(refresh, POLL_INTERVAL_MS);
   });
   void get<{ dashboards: typeof dashboards }>('api/v1/dashboards').then(
     ({ data }) => (dashboards = data.dashboards),
     () => {},
   );
 
-  const alive = $derived(
+  const aliveNodes = $derived(
     ring?.members.filter(({ state, standing }) => state === 'alive' && standing !== 'frontend').length ?? 0,
   );
-  const all = $derived(ring?.members.filter(({ standing }) => standing !== 'frontend').length ?? 0);
+  const totalNodes = $derived(ring?.members.filter(({ standing }) => standing !== 'frontend').length ?? 0);
 </script>
 
 <div class="stack">
@@ -53,12 +53,12 @@
   {:else}
     <h1>Saturn</h1>
   {/if}
-  {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
   <div class="facts">
     {#if ring}
       <a class="card" href={link('cluster')}>
         <span class="quiet">Nodes</span>
-        <b class={alive < all ? 'bad' : ''}>{alive} of {all}</b>
+        <b class={aliveNodes < totalNodes ? 'bad' : ''}>{aliveNodes} of {totalNodes}</b>
         <span class="quiet">
           {ring.shardsWithoutQuorum
             ? `${ring.shardsWithoutQuorum} shards without quorum`
@@ -85,7 +85,7 @@
     </a>
   </div>
   {#if series === 0}
-    <Senders />
+    <ClientSetup />
   {:else}
     <section class="card next" aria-label="Dashboards">
       <h2>Dashboards</h2>
@@ -97,7 +97,7 @@
     </section>
     <details class="card next">
       <summary><h2>Send more metrics</h2></summary>
-      <Senders />
+      <ClientSetup />
     </details>
   {/if}
 </div>

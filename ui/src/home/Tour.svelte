@@ -1,60 +1,60 @@
-<!-- What to try in the demo, with a small shop in which something goes wrong. -->
+<!-- Guided tour of `saturn demo`, in which a simulated shop has an incident. -->
 <script lang="ts">
-  import { reason, send } from '../api/client';
-  import { marksWithin } from '../api/annotations';
+  import { describeError, send } from '../api/client';
+  import { fetchAnnotations } from '../api/annotations';
   import { queryRange } from '../api/query';
   import Graph from '../charts/Graph.svelte';
-  import type { Mark } from '../charts/options';
+  import type { Annotation } from '../charts/options';
   import { toColumns, type Columns } from '../charts/series';
   import Notice from '../components/Notice.svelte';
   import { link } from '../router.svelte';
   import { localTime, poll } from '../time.svelte';
 
-  interface State {
+  interface DemoState {
     nodes: { id: string; zone: string; startsInSeconds: number | null }[];
     isShopBroken: boolean;
     messages: { time: string; status: string; alert: string; summary: string }[];
   }
-  const RENEW_MS = 2000;
+  const POLL_INTERVAL_MS = 2000;
   const RANGE = 900;
   const STEP = 5;
-  const ERRORS =
+  const ERROR_RATE_QUERY =
     '100 * sum by (service) (rate(http_requests_total{job="shop", code="500"}[1m])) / sum by (service) (rate(http_requests_total{job="shop"}[1m]))';
 
-  let demo = $state.raw<State>();
+  let demo = $state.raw<DemoState>();
   let errors = $state.raw<Columns>();
-  let marks = $state.raw<Mark[]>([]);
+  let annotations = $state.raw<Annotation[]>([]);
   let isComplete = $state(true);
-  let mistake = $state('');
+  let errorMessage = $state('');
 
-  async function look(): Promise<void> {
+  async function refresh(): Promise<void> {
     try {
-      demo = (await (await send('demo/state')).json()) as State;
+      demo = (await (await send('demo/state')).json()) as DemoState;
       const end = Date.now() / 1000;
       const range = { start: end - RANGE, end };
-      const answer = await queryRange(ERRORS, range, STEP);
+      const response = await queryRange(ERROR_RATE_QUERY, range, STEP);
       errors = toColumns(
-        answer.data.result,
-        answer.start,
-        answer.end,
+        response.data.result,
+        response.start,
+        response.end,
         STEP,
-        answer.data.result.map(({ metric }) => metric.service ?? ''),
+        response.data.result.map(({ metric }) => metric.service ?? ''),
       );
-      isComplete = !answer.isIncomplete;
-      marks = await marksWithin(range);
-      mistake = '';
+      isComplete = !response.isIncomplete;
+      annotations = await fetchAnnotations(range);
+      errorMessage = '';
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
-  async function act(path: string): Promise<void> {
-    await send(path, { method: 'POST' }).catch((error: unknown) => (mistake = reason(error)));
-    await look();
+  async function runAction(path: string): Promise<void> {
+    await send(path, { method: 'POST' }).catch((error: unknown) => (errorMessage = describeError(error)));
+    await refresh();
   }
 
   $effect(() => {
-    void look();
-    return poll(look, RENEW_MS);
+    void refresh();
+    return poll(refresh, POLL_INTERVAL_MS);
   });
 </script>
 
@@ -64,25 +64,27 @@
     A minute after the start, its payments become slow. Saturn notices, and sends a message.
   </p>
 </div>
-{#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+{#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
 <div class="tour">
   <section class="card stack shop" aria-label="Failed requests">
     <div class="row spread">
       <h2>Failed requests of the shop, in percent</h2>
-      {#if demo?.isShopBroken}<button class="small" onclick={() => act('demo/shop/repair')}>
+      {#if demo?.isShopBroken}<button class="small" onclick={() => runAction('demo/shop/repair')}>
           Repair the payments
         </button>
-      {:else}<button class="small" onclick={() => act('demo/shop/break')}>Make payments slow</button>{/if}
+      {:else}<button class="small" onclick={() => runAction('demo/shop/break')}>
+          Make payments slow
+        </button>{/if}
     </div>
     {#if errors}<div class="errors">
         <Graph
           data={errors}
-          look={{ unit: 'percent', min: 0, marks, isIncomplete: !isComplete }}
+          options={{ unit: 'percent', min: 0, annotations, isIncomplete: !isComplete }}
           legend="list"
         />
       </div>{/if}
     <div class="row">
-      <a href={link('explore', { q: ERRORS })}>Ask this question yourself</a>
+      <a href={link('explore', { q: ERROR_RATE_QUERY })}>Ask this question yourself</a>
       <a href={link('dashboards/services')}>Open the dashboard</a>
       <a href={link('alerts')}>See who is told</a>
     </div>
@@ -98,7 +100,7 @@
         {#if startsInSeconds === null}<button
             class="small danger"
             aria-label="Stop {id}"
-            onclick={() => act(`demo/nodes/${id}/stop`)}
+            onclick={() => runAction(`demo/nodes/${id}/stop`)}
           >
             Stop
           </button>

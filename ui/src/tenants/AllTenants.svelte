@@ -1,18 +1,19 @@
+<!-- Table of the usage of all tenants in the selected time range. -->
 <script lang="ts">
-  import { reason } from '../api/client';
+  import { describeError } from '../api/client';
   import { stepFor } from '../api/query';
   import { formatValue } from '../charts/units';
   import Notice from '../components/Notice.svelte';
-  import Wide from '../components/ScrollArea.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
   import { link } from '../router.svelte';
-  import { chooseTenant } from '../session.svelte';
+  import { selectTenant } from '../session.svelte';
   import { time } from '../time.svelte';
-  import { refusedIn, refusedText, STEP_MIN, type Usage, usageOf } from './usage';
+  import { sumRejections, formatRejections, STEP_MIN, type Usage, fetchUsage } from './usage';
 
   const STEPS = 20;
 
-  /** Counts are added up. What was there at the same time is not. */
-  function summed(all: Usage[]): Usage[] {
+  /** Aggregates the steps of each tenant: counters are summed, and series and hosts take their maximum. */
+  function aggregateByTenant(all: Usage[]): Usage[] {
     const sums = new Map<string, Usage>();
     for (const usage of all) {
       const sum = sums.get(usage.tenant);
@@ -25,22 +26,22 @@
       sum.readSamples += usage.readSamples;
       sum.series = Math.max(sum.series, usage.series);
       sum.hosts = Math.max(sum.hosts, usage.hosts);
-      sum.refused = refusedIn([sum, usage]);
+      sum.refused = sumRejections([sum, usage]);
     }
     return [...sums.values()].sort((a, b) => b.samples - a.samples);
   }
 
-  const found = $derived.by(() => {
+  const request = $derived.by(() => {
     const range = time.range;
     const step = Math.max(STEP_MIN, stepFor(range, STEPS));
-    return usageOf('api/v1/status/usage', range, step).then(({ data }) => summed(data));
+    return fetchUsage('api/v1/status/usage', range, step).then(({ data }) => aggregateByTenant(data));
   });
 </script>
 
-{#await found}
+{#await request}
   <p class="quiet">…</p>
 {:then all}
-  <Wide label="All tenants" isCard>
+  <ScrollArea label="All tenants" isCard>
     <table>
       <thead>
         <tr>
@@ -52,7 +53,7 @@
       <tbody>
         {#each all as { tenant, samples, series, hosts, queries, readSamples, refused } (tenant)}
           <tr>
-            <td><a href={link('tenants')} onclick={() => chooseTenant(tenant)}>{tenant}</a></td>
+            <td><a href={link('tenants')} onclick={() => selectTenant(tenant)}>{tenant}</a></td>
             <td class="number">{formatValue(samples)}</td>
             <td class="number">{formatValue(series)}</td>
             <td class="number">{hosts}</td>
@@ -60,7 +61,7 @@
             <td class="number">{formatValue(readSamples)}</td>
             <td>
               {#each Object.entries(refused) as [limit, count] (limit)}<span class="tag warn">
-                  {limit}: {refusedText(count)}
+                  {limit}: {formatRejections(count)}
                 </span>
               {/each}
             </td>
@@ -68,7 +69,7 @@
         {:else}<tr><td colspan="7">No tenant did anything in this time.</td></tr>{/each}
       </tbody>
     </table>
-  </Wide>
+  </ScrollArea>
 {:catch error}
-  <Notice kind="bad">{reason(error)}</Notice>
+  <Notice kind="bad">{describeError(error)}</Notice>
 {/await}

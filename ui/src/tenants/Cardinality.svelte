@@ -1,38 +1,42 @@
-<!-- Which metrics have so many series, and what to do about them. -->
+<!--
+  Cardinality tab: the metrics with the most series, unused metrics, and relabelling rules to drop them.
+-->
 <script lang="ts">
-  import { get, reason } from '../api/client';
+  import { get, describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
-  import Wide from '../components/ScrollArea.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
   import { link } from '../router.svelte';
 
   interface Count {
     name: string;
     count: number;
   }
-  interface Report {
+  interface CardinalityReport {
     series: number;
     seriesMax: number | null;
     metrics: { metric: string; series: number; labels: Count[] }[];
     refused: { metrics: Count[]; labels: Count[] };
   }
-  interface Unused {
+  interface UnusedMetrics {
     series: number;
     metrics: Count[];
     since: string | null;
   }
-  const SHOWN = 50;
-  /** A label with as many values as this, and in most series, may have a new value for each request. */
-  const MANY = 500;
+  const ROWS_MAX = 50;
+  /**
+   * A label with more values than this, which differs in most series, may have a new value for each request.
+   */
+  const HIGH_CARDINALITY = 500;
 
-  const cardinality = get<Report>('api/v1/cardinality/metrics');
-  const unused = get<Unused>('api/v1/cardinality/unused');
+  const cardinality = get<CardinalityReport>('api/v1/cardinality/metrics');
+  const unused = get<UnusedMetrics>('api/v1/cardinality/unused');
 
-  /** The label that makes so many of all series differ. */
-  function culprit({ metrics, series }: Report): string | undefined {
-    const suspects = metrics.flatMap(({ labels, series: own }) =>
-      labels.slice(0, 1).filter(({ count }) => count > MANY && count > own / 2),
+  /** Returns the label that causes a large share of all series, if there is one. */
+  function highCardinalityLabel({ metrics, series }: CardinalityReport): string | undefined {
+    const candidates = metrics.flatMap(({ labels, series: metricSeries }) =>
+      labels.slice(0, 1).filter(({ count }) => count > HIGH_CARDINALITY && count > metricSeries / 2),
     );
-    const [worst] = suspects.sort((a, b) => b.count - a.count);
+    const [worst] = candidates.sort((a, b) => b.count - a.count);
     return worst && worst.count > series / 10 ? worst.name : undefined;
   }
   const dropLabel = (label: string) => `metric_relabel_configs:\n  - action: labeldrop\n    regex: ${label}`;
@@ -56,7 +60,7 @@
         .join(', ')}.
     </Notice>
   {/if}
-  {const label = $derived(culprit(data) ?? data.refused.labels[0]?.name)}
+  {const label = $derived(highCardinalityLabel(data) ?? data.refused.labels[0]?.name)}
   {#if label}
     <Notice kind="warn">
       The label <code>{label}</code> makes so many series differ. If nobody needs it, drop it before it is
@@ -64,13 +68,13 @@
       <pre>{dropLabel(label)}</pre>
     </Notice>
   {/if}
-  <Wide label="Metrics with the most series" isCard>
+  <ScrollArea label="Metrics with the most series" isCard>
     <table>
       <thead>
         <tr><th>Metric</th><th class="number">Series</th><th>Labels with the most values</th></tr>
       </thead>
       <tbody>
-        {#each data.metrics.slice(0, SHOWN) as { metric, series, labels } (metric)}
+        {#each data.metrics.slice(0, ROWS_MAX) as { metric, series, labels } (metric)}
           <tr>
             <td class="mono">
               <a
@@ -93,9 +97,9 @@
         {/each}
       </tbody>
     </table>
-  </Wide>
+  </ScrollArea>
 {:catch error}
-  <Notice kind="bad">{reason(error)}</Notice>
+  <Notice kind="bad">{describeError(error)}</Notice>
 {/await}
 
 {#await unused then { data }}

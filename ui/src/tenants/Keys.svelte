@@ -1,14 +1,14 @@
-<!-- The keys of programs: who may do what, and when that was used. -->
+<!-- Keys tab: lists, creates and revokes API keys. -->
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
-  import { get, post, reason } from '../api/client';
+  import { get, post, describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
-  import Wide from '../components/ScrollArea.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
   import { ago } from '../time.svelte';
 
-  interface Key {
+  interface ApiKey {
     id: string;
     name: string;
     scopes: string[];
@@ -18,57 +18,59 @@
   }
   const SCOPES = ['read', 'write', 'rules', 'admin'];
 
-  let keys = $state.raw<Key[]>([]);
-  let mistake = $state('');
-  let isMaking = $state(false);
-  let made = $state('');
+  let keys = $state.raw<ApiKey[]>([]);
+  let errorMessage = $state('');
+  let isCreating = $state(false);
+  let createdKey = $state('');
   let name = $state('');
   let scopes = $state(['read']);
   let tenant = $state(currentTenant());
   let expires = $state('365d');
 
-  async function look(): Promise<void> {
+  async function refresh(): Promise<void> {
     try {
-      keys = (await get<Key[]>('api/v1/admin/keys')).data;
+      keys = (await get<ApiKey[]>('api/v1/admin/keys')).data;
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
-  void look();
+  void refresh();
 
-  async function make(event: SubmitEvent): Promise<void> {
+  async function create(event: SubmitEvent): Promise<void> {
     event.preventDefault();
     try {
-      const asked = {
+      const parameters = {
         name,
         scope: scopes,
         tenant: tenant || undefined,
         all_tenants: tenant ? undefined : 'true',
         expires: expires || undefined,
       };
-      made = (await post<{ key: string }>('api/v1/admin/keys', asked)).data.key;
-      mistake = '';
-      void look();
+      createdKey = (await post<{ key: string }>('api/v1/admin/keys', parameters)).data.key;
+      errorMessage = '';
+      void refresh();
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 
-  async function revoke({ id, name }: Key): Promise<void> {
+  async function revoke({ id, name }: ApiKey): Promise<void> {
     if (!confirm(`Revoke the key ${name}? Programs that use it are refused from now on.`)) return;
     try {
       await post(`api/v1/admin/keys/${id}/revoke`);
-      void look();
+      void refresh();
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
 </script>
 
-<div><button onclick={() => ((isMaking = true), (made = ''))}><Plus size={16} /> New key</button></div>
-{#if mistake && !isMaking}<Notice kind="bad">{mistake}</Notice>{/if}
+<div>
+  <button onclick={() => ((isCreating = true), (createdKey = ''))}><Plus size={16} /> New key</button>
+</div>
+{#if errorMessage && !isCreating}<Notice kind="bad">{errorMessage}</Notice>{/if}
 {#if keys.length}
-  <Wide label="Keys" isCard>
+  <ScrollArea label="Keys" isCard>
     <table>
       <thead>
         <tr>
@@ -93,21 +95,21 @@
         {/each}
       </tbody>
     </table>
-  </Wide>
+  </ScrollArea>
 {:else}<Notice>
     There are no keys yet. Prometheus and Grafana need one if they run on another host.
   </Notice>{/if}
 
-{#if isMaking}
-  <Dialog title="New key" onclose={() => (isMaking = false)}>
-    {#if made}
+{#if isCreating}
+  <Dialog title="New key" onclose={() => (isCreating = false)}>
+    {#if createdKey}
       <div class="stack">
         <Notice kind="good">Keep it now: nobody can see it again.</Notice>
-        <pre class="card made">{made}</pre>
-        <button onclick={() => navigator.clipboard.writeText(made)}>Copy</button>
+        <pre class="card created">{createdKey}</pre>
+        <button onclick={() => navigator.clipboard.writeText(createdKey)}>Copy</button>
       </div>
     {:else}
-      <form class="stack" onsubmit={make}>
+      <form class="stack" onsubmit={create}>
         <label class="field">
           For <input bind:value={name} required placeholder="Prometheus of payments" />
         </label>
@@ -122,7 +124,7 @@
         <label class="field">
           For how long, or nothing for ever <input bind:value={expires} placeholder="365d" />
         </label>
-        {#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
+        {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
         <button class="primary" disabled={!scopes.length}>Make the key</button>
       </form>
     {/if}
@@ -137,7 +139,7 @@
     border: 1px solid var(--line);
     border-radius: 8px;
   }
-  .made {
+  .created {
     padding: 12px;
     white-space: pre-wrap;
     overflow-wrap: anywhere;

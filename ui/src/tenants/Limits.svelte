@@ -1,8 +1,8 @@
-<!-- The settings of the tenant, to change. What is not set for it holds for all tenants. -->
+<!-- Limits tab: edits the tenant's settings. Settings without an override use the value for all tenants. -->
 <script lang="ts">
-  import { get, post, reason } from '../api/client';
+  import { get, post, describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
-  import Wide from '../components/ScrollArea.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
 
   interface Setting {
@@ -15,23 +15,23 @@
   let settings = $state.raw<Setting[]>([]);
   let edited = $state('');
   let value = $state('');
-  let mistake = $state('');
+  let errorMessage = $state('');
 
   async function send(change?: Record<string, string>): Promise<void> {
     try {
       const { data } = await (change
         ? post<{ settings: Setting[] }>(path, change)
         : get<{ settings: Setting[] }>(path));
-      [settings, edited, mistake] = [data.settings, '', ''];
+      [settings, edited, errorMessage] = [data.settings, '', ''];
     } catch (error) {
-      mistake = reason(error);
+      errorMessage = describeError(error);
     }
   }
   $effect(() => void send());
 </script>
 
-{#if mistake}<Notice kind="bad">{mistake}</Notice>{/if}
-<Wide label="Limits" isCard>
+{#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+<ScrollArea label="Limits" isCard>
   <table>
     <thead>
       <tr><th>Setting</th><th>Value</th><th>From</th><th><span class="hidden">Actions</span></th></tr>
@@ -80,7 +80,7 @@
       {/each}
     </tbody>
   </table>
-</Wide>
+</ScrollArea>
 
 <style>
   .actions {

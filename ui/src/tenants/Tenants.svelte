@@ -1,8 +1,8 @@
-<!-- How much a tenant uses, what it may, and what it costs. -->
+<!-- Tenants page, with tabs for usage, cardinality, limits and API keys. -->
 <script lang="ts">
   import Tabs, { currentTab } from '../components/Tabs.svelte';
   import TimePicker from '../components/TimePicker.svelte';
-  import { currentTenant, maySeeCluster, session } from '../session.svelte';
+  import { currentTenant, canViewCluster, session } from '../session.svelte';
   import AllTenants from './AllTenants.svelte';
   import Cardinality from './Cardinality.svelte';
   import Keys from './Keys.svelte';
@@ -12,7 +12,7 @@
   const tabs = $derived([
     { path: '', name: 'Usage', content: Usage },
     { path: 'series', name: 'Series', content: Cardinality },
-    ...(maySeeCluster() ? [{ path: 'all', name: 'All tenants', content: AllTenants }] : []),
+    ...(canViewCluster() ? [{ path: 'all', name: 'All tenants', content: AllTenants }] : []),
     ...(session.caller?.operates
       ? [
           { path: 'limits', name: 'Limits', content: Limits },

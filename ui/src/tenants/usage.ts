@@ -1,8 +1,8 @@
-/** What tenants used in each step of a time. */
-import { type Answer, get } from '../api/client';
-import type { Range } from '../time.svelte';
+/** Types and helpers for the tenant usage API. */
+import { type ApiResponse, get } from '../api/client';
+import type { TimeRange } from '../time.svelte';
 
-interface Refused {
+interface Rejections {
   requests: number;
   samples: number;
 }
@@ -14,22 +14,26 @@ export interface Usage {
   samples: number;
   queries: number;
   readSamples: number;
-  /** By limit. */
-  refused: Record<string, Refused>;
+  /** Rejections by limit name. */
+  refused: Record<string, Rejections>;
   series: number;
   hosts: number;
 }
 
-/** Usage is written down once a minute. */
+/** Usage is recorded once a minute. */
 export const STEP_MIN = 60;
 
-export function usageOf(path: string, { start, end }: Range, step: number): Promise<Answer<Usage[]>> {
+export function fetchUsage(
+  path: string,
+  { start, end }: TimeRange,
+  step: number,
+): Promise<ApiResponse<Usage[]>> {
   return get(path, { start, end, step });
 }
 
-/** What limits have refused in all of these steps. */
-export function refusedIn(usage: Pick<Usage, 'refused'>[]): Record<string, Refused> {
-  const sums: Record<string, Refused> = {};
+/** Sums the rejections of all steps by limit. */
+export function sumRejections(usage: Pick<Usage, 'refused'>[]): Record<string, Rejections> {
+  const sums: Record<string, Rejections> = {};
   for (const [limit, { requests, samples }] of usage.flatMap(({ refused }) => Object.entries(refused))) {
     const sum = (sums[limit] ??= { requests: 0, samples: 0 });
     sum.requests += requests;
@@ -38,8 +42,8 @@ export function refusedIn(usage: Pick<Usage, 'refused'>[]): Record<string, Refus
   return sums;
 }
 
-/** What a limit has refused, as a line of text. */
-export function refusedText({ requests, samples }: Refused): string {
+/** Formats the numbers of rejected requests and samples. */
+export function formatRejections({ requests, samples }: Rejections): string {
   const parts = [requests && `${requests} requests`, samples && `${samples} samples`];
   return parts.filter(Boolean).join(', ');
 }

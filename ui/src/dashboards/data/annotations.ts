@@ -1,47 +1,54 @@
-/** Marks that a dashboard's own queries find, such as restarts. */
-import { marksWithin } from '../../api/annotations';
+/** Runs a dashboard's annotation queries, which find events such as restarts. */
+import { fetchAnnotations } from '../../api/annotations';
 import { queryRange, stepFor } from '../../api/query';
-import type { Mark } from '../../charts/options';
-import { type Series, toNumber } from '../../charts/series';
-import type { Range } from '../../time.svelte';
-import { asList, asObject, type BoardJson, type Json } from '../model/grafana';
-import { interpolate, type Values } from '../model/variables';
-import { withLabels } from './frames';
+import type { Annotation } from '../../charts/options';
+import { type Series, parseValue } from '../../charts/series';
+import type { TimeRange } from '../../time.svelte';
+import { asList, asObject, type DashboardJson, type Json } from '../model/grafana';
+import { interpolate, type VariableValues } from '../model/variables';
+import { expandLabels } from './frames';
 
 const POINTS = 300;
 
-type Annotated = Pick<BoardJson, 'annotations'>;
+type Annotated = Pick<DashboardJson, 'annotations'>;
 
-export const annotationsOf = (board: Annotated): Json[] =>
-  asList(board.annotations?.list as Json[]).filter(
-    (one) => !one.builtIn && one.enable !== false && asObject(one.datasource).type !== 'grafana',
+export const annotationQueries = (dashboard: Annotated): Json[] =>
+  asList(dashboard.annotations?.list as Json[]).filter(
+    (annotation) =>
+      !annotation.builtIn &&
+      annotation.enable !== false &&
+      asObject(annotation.datasource).type !== 'grafana',
   );
 
 export const queryOf = (annotation: Json): string =>
   String(annotation.expr ?? asObject(annotation.target).expr ?? '');
 
-/** A mark where a series begins to have a value other than zero. */
-export function marksOf(series: Series[], step: number, annotation: Json): Mark[] {
+/** Creates an annotation at the start of each run of non-zero values. */
+export function annotationsFromSeries(series: Series[], step: number, annotation: Json): Annotation[] {
   const text = String(annotation.titleFormat || annotation.textFormat || annotation.name);
   return series.flatMap(({ metric, values = [] }) => {
-    const times = values.filter(([, value]) => toNumber(value)).map(([time]) => time);
+    const times = values.filter(([, value]) => parseValue(value)).map(([time]) => time);
     return times
       .filter((time, index) => time - (times[index - 1] ?? -Infinity) > step * 1.5)
-      .map((time) => ({ time, text: withLabels(text, metric) }));
+      .map((time) => ({ time, text: expandLabels(text, metric) }));
   });
 }
 
-export async function marksFor(board: Annotated, values: Values, range: Range): Promise<Mark[]> {
-  const asked = annotationsOf(board).map(async (annotation) => {
+export async function loadAnnotations(
+  dashboard: Annotated,
+  values: VariableValues,
+  range: TimeRange,
+): Promise<Annotation[]> {
+  const requests = annotationQueries(dashboard).map(async (annotation) => {
     const query = interpolate(queryOf(annotation), values);
     if (!query) return [];
     try {
       const { data, step } = await queryRange(query, range, stepFor(range, POINTS));
-      return marksOf(data.result, step, annotation);
+      return annotationsFromSeries(data.result, step, annotation);
     } catch {
-      // Graphs are worth showing without them.
+      // Annotations are optional: graphs are still useful without them.
       return [];
     }
   });
-  return (await Promise.all([marksWithin(range), ...asked])).flat();
+  return (await Promise.all([fetchAnnotations(range), ...requests])).flat();
 }

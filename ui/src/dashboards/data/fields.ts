@@ -1,4 +1,4 @@
-/** How fields are shown: the settings of a panel, and those that count for some fields only. */
+/** Field configuration: panel defaults, overrides, thresholds and value mappings. */
 import { namedColour } from '../../charts/colours';
 import { formatValue } from '../../charts/units';
 import { type Cell, type Field, type Frame, titleOf } from './frames';
@@ -24,19 +24,21 @@ const MATCHERS: Record<string, (field: Field, frame: Frame, options: unknown) =>
   numeric: (field) => field.kind === 'number',
 };
 
-export const knowsMatcher = (id: string) => id in MATCHERS;
+export const isSupportedMatcher = (id: string) => id in MATCHERS;
 
-/** Sets `custom.transform` and the like, which are parts of an object. */
-function put(config: Json, path: string, value: unknown): Json {
+/** Returns a copy of `config` with the value set at a dotted path, such as `custom.transform`. */
+function setPath(config: Json, path: string, value: unknown): Json {
   const [head = '', ...rest] = path.split('.');
-  return { ...config, [head]: rest.length ? put(asObject(config[head]), rest.join('.'), value) : value };
+  return { ...config, [head]: rest.length ? setPath(asObject(config[head]), rest.join('.'), value) : value };
 }
 
-/** The frames with the settings of each field. */
+/** Attaches the defaults and the matching overrides to every field. */
 export function withConfig(frames: Frame[], { defaults, overrides }: FieldConfig = {}): Frame[] {
   const apply = (config: Json, field: Field, frame: Frame, { matcher, properties }: Override) => {
-    const isMeant = MATCHERS[matcher.id]?.(field, frame, matcher.options) ?? false;
-    return isMeant ? asList(properties).reduce((all, { id, value }) => put(all, id, value), config) : config;
+    const matches = MATCHERS[matcher.id]?.(field, frame, matcher.options) ?? false;
+    return matches
+      ? asList(properties).reduce((all, { id, value }) => setPath(all, id, value), config)
+      : config;
   };
   return frames.map((frame) => ({
     ...frame,
@@ -53,34 +55,34 @@ export function withConfig(frames: Frame[], { defaults, overrides }: FieldConfig
   }));
 }
 
-interface Step {
+interface ThresholdStep {
   color: string;
   value: number | null;
 }
 
-/** The colour that the thresholds give a value. */
+/** Returns the colour of the highest threshold that the value reaches. */
 export function thresholdColour(value: Cell, config: Json = {}): string | undefined {
   const { steps, mode } = asObject(config.thresholds);
   if (typeof value !== 'number') return undefined;
   const [low, high] = [Number(config.min ?? 0), Number(config.max ?? 100)];
   const compared = mode === 'percentage' ? ((value - low) / (high - low)) * 100 : value;
-  const reached = asList(steps as Step[]).findLast(
+  const reached = asList(steps as ThresholdStep[]).findLast(
     (step) => step.value === null || step.value === undefined || compared >= step.value,
   );
   return reached && namedColour(reached.color);
 }
 
-interface Shown {
+interface DisplayValue {
   text: string;
   colour?: string;
 }
 
-/** The text that stands for a value, if the panel names one. */
-function mapped(value: Cell, config: Json): Shown | undefined {
+/** Applies the first matching value mapping, if any. */
+function applyMappings(value: Cell, config: Json): DisplayValue | undefined {
   for (const mapping of asList(config.mappings as Json[])) {
     const options = asObject(mapping.options);
     let result: Json | undefined;
-    // Grafana 7 had numbers for the kinds.
+    // Grafana 7 used numeric mapping types.
     if (mapping.type === 1 && String(mapping.value) === String(value)) result = mapping;
     if (
       mapping.type === 2 &&
@@ -101,13 +103,13 @@ function mapped(value: Cell, config: Json): Shown | undefined {
       if (regexOf(String(options.pattern ?? '')).test(String(value))) result = asObject(options.result);
     } else if (mapping.type === 'special') {
       const isEmpty = value === null || value === '';
-      const isMeant = {
+      const matches = {
         null: value === null,
         nan: Number.isNaN(value),
         'null+nan': value === null || Number.isNaN(value),
         empty: isEmpty,
       }[String(options.match)];
-      if (isMeant) result = asObject(options.result);
+      if (matches) result = asObject(options.result);
     }
     if (!result) continue;
     const colour = result.color ? namedColour(String(result.color)) : undefined;
@@ -116,12 +118,12 @@ function mapped(value: Cell, config: Json): Shown | undefined {
   return undefined;
 }
 
-/** A value as its field wants it. */
-export function show(value: Cell, field: Field): Shown {
+/** Formats a value according to its field's configuration. */
+export function displayValue(value: Cell, field: Field): DisplayValue {
   const config = field.config ?? {};
-  const other = mapped(value, config);
-  const colour = other?.colour ?? thresholdColour(value, config);
-  if (other) return { text: other.text, colour };
+  const mapped = applyMappings(value, config);
+  const colour = mapped?.colour ?? thresholdColour(value, config);
+  if (mapped) return { text: mapped.text, colour };
   if (value === null || value === undefined) return { text: String(config.noValue ?? '–') };
   if (typeof value === 'string') return { text: value, colour };
   if (field.kind === 'time') return { text: formatValue(value * 1000, 'dateTimeAsIso') };
@@ -129,7 +131,7 @@ export function show(value: Cell, field: Field): Shown {
   return { text: formatValue(value, String(config.unit ?? ''), decimals), colour };
 }
 
-/** The one colour of a field, if it has one. */
+/** Returns the field's fixed colour, if it has one. */
 export function fixedColour(field: Field): string | undefined {
   const { mode, fixedColor } = asObject(field.config?.color);
   if (mode === 'fixed' && fixedColor) return namedColour(String(fixedColor));

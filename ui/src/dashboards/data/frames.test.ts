@@ -1,15 +1,16 @@
+/** Tests of frames, transformations, field configuration and variable interpolation. */
 import { expect, it } from 'vitest';
-import { show, withConfig } from './fields';
+import { displayValue, withConfig } from './fields';
 import { framesOfSeries, reduce, tableOfSeries, titleOf } from './frames';
 import { transform } from './transform';
-import { filtered, interpolate, type Values } from '../model/variables';
+import { filterOptions, interpolate, type VariableValues } from '../model/variables';
 
 const series = (metric: Record<string, string>, value: string) => ({
   metric,
   value: [1, value] as [number, string],
 });
 
-it('tables of several queries become one, as in the mixin for nodes', () => {
+it('merges the tables of several queries, as the node mixin does', () => {
   const size = tableOfSeries(
     [series({ mountpoint: '/' }, '200'), series({ mountpoint: '/boot' }, '10')],
     { refId: 'A' },
@@ -55,7 +56,7 @@ it('tables of several queries become one, as in the mixin for nodes', () => {
   ]);
 });
 
-it('tables are joined by a field, and their values get numbers', () => {
+it('joins tables by a field and numbers duplicate field names', () => {
   const tables = ['A', 'B'].map((refId) =>
     tableOfSeries([series({ pod: 'x' }, refId === 'A' ? '1' : '2')], { refId }, false),
   );
@@ -63,7 +64,7 @@ it('tables are joined by a field, and their values get numbers', () => {
   expect(frame?.fields.map(({ name }) => name)).toEqual(['pod', 'Time 1', 'Value #A', 'Time 2', 'Value #B']);
 });
 
-it('fields are shown as their panel says', () => {
+it('applies units, thresholds and overrides to fields', () => {
   const frames = framesOfSeries([series({ job: 'a' }, '0.95'), series({ job: 'b' }, '1')], {
     refId: 'A',
     legendFormat: '{{job}}',
@@ -80,26 +81,26 @@ it('fields are shown as their panel says', () => {
     defaults: { unit: 'percentunit', decimals: 0, thresholds: { mode: 'absolute', steps } },
     overrides,
   }).map(({ fields }) => fields[1]!);
-  expect(show(0.95, a!)).toEqual({ text: '95 %', colour: '#ff0000' });
-  expect(show(1, b!).text).toBe('full');
-  expect(show(null, a!).text).toBe('–');
+  expect(displayValue(0.95, a!)).toEqual({ text: '95 %', colour: '#ff0000' });
+  expect(displayValue(1, b!).text).toBe('full');
+  expect(displayValue(null, a!).text).toBe('–');
 });
 
-it('values are reduced', () => {
+it('reduces values', () => {
   const values = [1, null, 4, NaN, 2, null];
-  const found = ['lastNotNull', 'max', 'sum', 'mean', 'count', 'range', 'p50'].map((name) =>
+  const results = ['lastNotNull', 'max', 'sum', 'mean', 'count', 'range', 'p50'].map((name) =>
     reduce(values, name),
   );
-  expect(found).toEqual([2, 4, 7, 7 / 3, 6, 3, 2]);
+  expect(results).toEqual([2, 4, 7, 7 / 3, 6, 3, 2]);
 });
 
-it('variables are written as their place asks for', () => {
-  const variable = (name: string, chosen: string[], more = {}) => ({
-    json: { name, type: 'query', ...more },
+it('interpolates variables in the requested format', () => {
+  const variable = (name: string, selected: string[], extra = {}) => ({
+    json: { name, type: 'query', ...extra },
     options: ['a.b', 'c'],
-    chosen,
+    selected,
   });
-  const values: Values = {
+  const values: VariableValues = {
     job: variable('job', ['a.b']),
     pod: variable('pod', ['$__all'], { multi: true, includeAll: true }),
     all: variable('all', ['$__all'], { includeAll: true, allValue: '.*' }),
@@ -110,10 +111,10 @@ it('variables are written as their place asks for', () => {
   expect(interpolate('${pod:csv} ${pod:pipe} ${job:regex}', values)).toBe('a.b,c a.b|c a\\.b');
 });
 
-it('options are filtered by a regular expression', () => {
-  expect(filtered(['x{instance="a:1"} 1', 'x{instance="b:1"} 1'], '/instance="(.*?)"/')).toEqual([
+it('filters variable options by a regular expression', () => {
+  expect(filterOptions(['x{instance="a:1"} 1', 'x{instance="b:1"} 1'], '/instance="(.*?)"/')).toEqual([
     'a:1',
     'b:1',
   ]);
-  expect(filtered(['sda', 'sda1'], 'sd[a-z]')).toEqual(['sda']);
+  expect(filterOptions(['sda', 'sda1'], 'sd[a-z]')).toEqual(['sda']);
 });

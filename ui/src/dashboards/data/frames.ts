@@ -1,5 +1,5 @@
-/** Answers as tables of fields, which transformations and panels work with. */
-import { nameOf, type Labels, type Series, shortNames, toNumber } from '../../charts/series';
+/** Data frames: query results as tables of fields, which transformations and panels consume. */
+import { seriesName, type Labels, type Series, shortNames, parseValue } from '../../charts/series';
 import type { Json, Target } from '../model/grafana';
 
 export type Cell = number | string | null;
@@ -9,9 +9,9 @@ export interface Field {
   kind: 'time' | 'number' | 'text';
   values: Cell[];
   labels: Labels;
-  /** What it is called in legends and heads. */
+  /** Display name for legends and column headers. */
   display?: string;
-  /** How it is shown, once its panel has said so. */
+  /** Field configuration, set by `withConfig`. */
   config?: Json;
 }
 
@@ -28,11 +28,11 @@ export const fieldNamed = (frame: Frame, name: string) =>
 
 const timeField = (values: Cell[]): Field => ({ name: 'Time', kind: 'time', values, labels: {} });
 
-/** Fills in `{{label}}`. */
-export const withLabels = (text: string, labels: Labels) =>
+/** Replaces `{{label}}` placeholders with label values. */
+export const expandLabels = (text: string, labels: Labels) =>
   text.replace(/\{\{\s*(.+?)\s*\}\}/g, (_, label: string) => labels[label] ?? '');
 
-/** The names of series in a legend. */
+/** Returns the legend name of each series. */
 function legendNames(series: Series[], target: Target): string[] {
   const format = target.legendFormat;
   if (!format || format === '__auto')
@@ -40,43 +40,51 @@ function legendNames(series: Series[], target: Target): string[] {
       series.map(({ metric }) => metric),
       target.expr ?? '',
     );
-  return series.map(({ metric }) => withLabels(format, metric));
+  return series.map(({ metric }) => expandLabels(format, metric));
 }
 
-/** A frame for each series, as graphs have them. */
+/** Converts series to one frame each, as graphs expect. */
 export function framesOfSeries(series: Series[], target: Target): Frame[] {
   const names = legendNames(series, target);
   return series.map(({ metric, values, value }, index) => {
     const samples = values ?? (value ? [value] : []);
     const times = samples.map(([time]) => time);
-    const numbers = samples.map(([, text]) => toNumber(text));
+    const numbers = samples.map(([, text]) => parseValue(text));
     const field: Field = {
       name: 'Value',
       kind: 'number',
       values: numbers,
       labels: metric,
-      display: names[index] ?? nameOf(metric),
+      display: names[index] ?? seriesName(metric),
     };
     return { refId: target.refId ?? 'A', fields: [timeField(times), field] };
   });
 }
 
-/** One frame with a row for each sample, and a column for each label. `isOnly`: no other query has values. */
+/**
+ * Converts series to one frame with a row for each sample and a column for each label. `isOnly` means that
+ * the panel has no other table query.
+ */
 export function tableOfSeries(series: Series[], target: Target, isOnly: boolean): Frame {
   const refId = target.refId ?? 'A';
   const labels = [...new Set(series.flatMap(({ metric }) => Object.keys(metric)))].sort();
   const columns = new Map(labels.map((label) => [label, [] as Cell[]]));
   const [times, values]: [Cell[], Cell[]] = [[], []];
-  for (const one of series) {
-    for (const [time, text] of one.values ?? (one.value ? [one.value] : [])) {
+  for (const item of series) {
+    for (const [time, text] of item.values ?? (item.value ? [item.value] : [])) {
       times.push(time);
-      values.push(toNumber(text));
-      for (const [label, column] of columns) column.push(one.metric[label] ?? '');
+      values.push(parseValue(text));
+      for (const [label, column] of columns) column.push(item.metric[label] ?? '');
     }
   }
-  const ofLabels = [...columns].map(([name, values]): Field => ({ name, kind: 'text', values, labels: {} }));
+  const labelFields = [...columns].map(([name, values]): Field => ({
+    name,
+    kind: 'text',
+    values,
+    labels: {},
+  }));
   const value: Field = { name: isOnly ? 'Value' : `Value #${refId}`, kind: 'number', values, labels: {} };
-  return { refId, fields: [timeField(times), ...ofLabels, value] };
+  return { refId, fields: [timeField(times), ...labelFields, value] };
 }
 
 const numbersOf = (values: Cell[]) =>
@@ -94,9 +102,9 @@ const mean: Reducer = (values) => {
   return numbers.length ? sum(numbers) / numbers.length : null;
 };
 const variance: Reducer = (values) => {
-  const [numbers, middle] = [numbersOf(values), mean(values)];
-  return typeof middle === 'number'
-    ? sum(numbers.map((value) => (value - middle) ** 2)) / numbers.length
+  const [numbers, average] = [numbersOf(values), mean(values)];
+  return typeof average === 'number'
+    ? sum(numbers.map((value) => (value - average) ** 2)) / numbers.length
     : null;
 };
 const bounds = (values: Cell[]) => {
@@ -106,7 +114,7 @@ const bounds = (values: Cell[]) => {
     : [null, null];
 };
 
-/** Makes one value of many. Names are Grafana's. */
+/** Functions that reduce a field to one value, by their Grafana names. */
 export const REDUCERS: Record<string, Reducer> = {
   lastNotNull: (values) => values.findLast((value) => value !== null && !Number.isNaN(value)) ?? null,
   last: (values) => values.at(-1) ?? null,
@@ -136,8 +144,8 @@ export const REDUCERS: Record<string, Reducer> = {
   median: (values) => quantile(numbersOf(values), 0.5),
   variance,
   stdDev: (values) => {
-    const found = variance(values);
-    return typeof found === 'number' ? Math.sqrt(found) : null;
+    const result = variance(values);
+    return typeof result === 'number' ? Math.sqrt(result) : null;
   },
   distinctCount: (values) => new Set(values).size,
   changeCount: (values) => values.filter((value, index) => index > 0 && value !== values[index - 1]).length,

@@ -1,14 +1,14 @@
-/** Frames as the columns of a graph, with the look that their fields ask for. */
-import type { ColumnLook, Look, Threshold } from '../../charts/options';
+/** Converts frames to graph columns, and their field configuration to graph options. */
+import type { SeriesStyle, GraphOptions, Threshold } from '../../charts/options';
 import type { Columns } from '../../charts/series';
 import { namedColour } from '../../charts/colours';
 import { customOf, fixedColour } from './fields';
 import { type Field, type Frame, titleOf } from './frames';
 import { asList, asObject, type PanelJson } from '../model/grafana';
 
-const SHAPES: Record<string, ColumnLook['shape']> = { bars: 'bars', points: 'points', line: 'line' };
+const SHAPES: Record<string, SeriesStyle['shape']> = { bars: 'bars', points: 'points', line: 'line' };
 
-function lookOf(field: Field): ColumnLook {
+function styleOf(field: Field): SeriesStyle {
   const {
     fillOpacity,
     lineWidth,
@@ -35,8 +35,10 @@ function lookOf(field: Field): ColumnLook {
   };
 }
 
-/** Series of queries with other steps have other times: all of them are on one axis. */
-export function graphOf(frames: Frame[], panel: PanelJson): { data: Columns; look: Look } {
+/**
+ * Builds the graph data. Queries may have different steps, so the time axis is the union of all timestamps.
+ */
+export function graphOf(frames: Frame[], panel: PanelJson): { data: Columns; options: GraphOptions } {
   const sources = frames.flatMap(({ fields }) => {
     const time = fields.find(({ kind }) => kind === 'time');
     const shown = fields.filter(
@@ -46,10 +48,10 @@ export function graphOf(frames: Frame[], panel: PanelJson): { data: Columns; loo
   });
   const times = [...new Set(sources.flatMap(({ times }) => times))].sort((a, b) => a - b);
   const rowOf = new Map(times.map((time, row) => [time, row]));
-  const columns = sources.map(({ field, times: own }) => {
+  const columns = sources.map(({ field, times: fieldTimes }) => {
     const sign = customOf(field).transform === 'negative-Y' ? -1 : 1;
     const values = new Array<number | null>(times.length).fill(null);
-    own.forEach((time, row) => {
+    fieldTimes.forEach((time, row) => {
       const value = field.values[row];
       if (typeof value === 'number') values[rowOf.get(time) ?? 0] = value * sign;
     });
@@ -58,20 +60,20 @@ export function graphOf(frames: Frame[], panel: PanelJson): { data: Columns; loo
   const defaults = asObject(panel.fieldConfig?.defaults);
   const { thresholdsStyle, stacking, scaleDistribution } = asObject(defaults.custom);
   if (asObject(stacking).mode === 'percent') toPercent(columns.map(({ values }) => values));
-  const number = (value: unknown) => (typeof value === 'number' ? value : undefined);
-  const look: Look = {
+  const asNumber = (value: unknown) => (typeof value === 'number' ? value : undefined);
+  const options: GraphOptions = {
     unit: asObject(stacking).mode === 'percent' ? 'percent' : (defaults.unit as string | undefined),
-    decimals: number(defaults.decimals),
-    min: number(defaults.min),
-    max: number(defaults.max),
+    decimals: asNumber(defaults.decimals),
+    min: asNumber(defaults.min),
+    max: asNumber(defaults.max),
     isLog: asObject(scaleDistribution).type === 'log',
-    columns: sources.map(({ field }) => lookOf(field)),
+    columns: sources.map(({ field }) => styleOf(field)),
     thresholds:
       asObject(thresholdsStyle).mode && asObject(thresholdsStyle).mode !== 'off'
         ? thresholdsOf(defaults)
         : [],
   };
-  return { data: { times, columns }, look };
+  return { data: { times, columns }, options };
 }
 
 function thresholdsOf(defaults: Record<string, unknown>): Threshold[] {
@@ -81,7 +83,7 @@ function thresholdsOf(defaults: Record<string, unknown>): Threshold[] {
   );
 }
 
-/** Each value as its part of the sum of its step. */
+/** Replaces each value with its percentage of the step's total. */
 function toPercent(columns: (number | null)[][]): void {
   const steps = columns[0]?.length ?? 0;
   for (let step = 0; step < steps; step += 1) {

@@ -1,13 +1,13 @@
-/** Grafana's transformations: what becomes of frames before a panel shows them. */
+/** Grafana's transformations, which reshape frames before a panel displays them. */
 import { type Cell, type Field, fieldNamed, type Frame, lengthOf, reduce, titleOf } from './frames';
 import { asList, asObject, type Json, regexOf, type Transformation } from '../model/grafana';
 
 type Transform = (frames: Frame[], options: Json) => Frame[];
 
-const text = (value: unknown) => (typeof value === 'string' ? value : '');
-const isCalled = (field: Field, name: string) => field.name === name || titleOf(field) === name;
+const asString = (value: unknown) => (typeof value === 'string' ? value : '');
+const hasName = (field: Field, name: string) => field.name === name || titleOf(field) === name;
 
-/** The same frame with other rows: an index for each row, or `undefined` for an empty one. */
+/** Selects rows of a frame by index. `undefined` yields an empty row. */
 const withRows = (frame: Frame, rows: (number | undefined)[]): Frame => ({
   ...frame,
   fields: frame.fields.map((field) => ({
@@ -16,11 +16,11 @@ const withRows = (frame: Frame, rows: (number | undefined)[]): Frame => ({
   })),
 });
 
-/** Puts rows side by side that have the same value in a field. */
+/** Joins frames on a field, by default the time field. */
 function join(frames: Frame[], options: Json): Frame[] {
-  const wanted = text(options.byField);
+  const keyName = asString(options.byField);
   const keyOf = (frame: Frame) =>
-    (wanted && fieldNamed(frame, wanted)) || frame.fields.find(({ kind }) => kind === 'time');
+    (keyName && fieldNamed(frame, keyName)) || frame.fields.find(({ kind }) => kind === 'time');
   const keyed = frames.flatMap((frame) => {
     const key = keyOf(frame);
     return key ? [{ frame, key }] : [];
@@ -41,7 +41,7 @@ function join(frames: Frame[], options: Json): Frame[] {
     );
     return rows.fields.filter((_, index) => frame.fields[index] !== key);
   });
-  // Fields of the same name get numbers, as organising them by name needs that.
+  // Number duplicate field names, because the `organize` transformation addresses fields by name.
   const counts = new Map<string, number>();
   fields.forEach(({ name }) => counts.set(name, (counts.get(name) ?? 0) + 1));
   const named = fields.map((field) => {
@@ -53,7 +53,7 @@ function join(frames: Frame[], options: Json): Frame[] {
   return [{ refId: 'joined', fields: [{ ...first.key, values: keys }, ...named] }];
 }
 
-/** One table of all: rows that agree where both have something become one. */
+/** Merges frames into one table. Rows whose shared fields are equal are combined. */
 function merge(frames: Frame[]): Frame[] {
   const names = [...new Set(frames.flatMap(({ fields }) => fields.map(({ name }) => name)))];
   const shared = names.filter((name) =>
@@ -77,11 +77,11 @@ function merge(frames: Frame[]): Frame[] {
     }
   }
   const fields = names.map((name) => {
-    const like = frames.flatMap(({ fields }) => fields).find((field) => field.name === name);
+    const template = frames.flatMap(({ fields }) => fields).find((field) => field.name === name);
     return {
-      ...like,
+      ...template,
       name,
-      kind: like?.kind ?? 'text',
+      kind: template?.kind ?? 'text',
       labels: {},
       values: rows.map((cells) => cells.get(name) ?? null),
     };
@@ -95,18 +95,18 @@ const organize: Transform = (frames, options) => {
     asObject(options.indexByName),
     asObject(options.renameByName),
   ];
-  const shown = asObject(options.includeByName);
-  const hasShown = Object.keys(shown).length > 0;
+  const included = asObject(options.includeByName);
+  const hasIncluded = Object.keys(included).length > 0;
   const entry = (table: Json, field: Field) => table[titleOf(field)] ?? table[field.name];
   return frames.map((frame) => {
     const fields = frame.fields.filter(
-      (field) => !entry(hidden, field) && (!hasShown || entry(shown, field)),
+      (field) => !entry(hidden, field) && (!hasIncluded || entry(included, field)),
     );
-    const place = (field: Field) => Number(entry(order, field) ?? 1e6);
+    const positionOf = (field: Field) => Number(entry(order, field) ?? 1e6);
     const renamed = fields
-      .toSorted((a, b) => place(a) - place(b))
+      .toSorted((a, b) => positionOf(a) - positionOf(b))
       .map((field) => {
-        const name = text(entry(names, field));
+        const name = asString(entry(names, field));
         return name ? { ...field, display: name } : field;
       });
     return { ...frame, fields: renamed };
@@ -123,38 +123,38 @@ const BINARY: Record<string, (a: number, b: number) => number> = {
 };
 
 const calculate: Transform = (frames, options) => {
-  const mode = text(options.mode) || 'reduceRow';
-  // What is added up row by row must be in one table.
+  const mode = asString(options.mode) || 'reduceRow';
+  // Row-wise calculations need all fields in one frame.
   const sources = frames.length > 1 ? join(frames, {}) : frames;
   return sources.map((frame) => {
     const rows = Array.from({ length: lengthOf(frame) }, (_, row) => row);
     let values: Cell[];
-    let name = text(options.alias);
+    let name = asString(options.alias);
     if (mode === 'binary') {
       const { left, right, operator } = asObject(options.binary);
-      const side = (part: unknown) => {
+      const operand = (part: unknown) => {
         const fixed = asObject(part);
-        const named = text(part) || text(asObject(fixed.matcher).options) || text(fixed.fixed);
+        const named = asString(part) || asString(asObject(fixed.matcher).options) || asString(fixed.fixed);
         const field = fieldNamed(frame, named);
         return (row: number) => Number(field ? field.values[row] : named);
       };
-      const [a, b, operation] = [side(left), side(right), BINARY[text(operator)] ?? BINARY['+']!];
+      const [a, b, operation] = [operand(left), operand(right), BINARY[asString(operator)] ?? BINARY['+']!];
       values = rows.map((row) => operation(a(row), b(row)));
-      name ||= `${text(left)} ${text(operator)} ${text(right)}`;
+      name ||= `${asString(left)} ${asString(operator)} ${asString(right)}`;
     } else {
       const { reducer, include } = asObject(options.reduce);
-      const wanted = asList(include as string[]);
+      const included = asList(include as string[]);
       const fields = frame.fields.filter(
         (field) =>
-          field.kind === 'number' && (!wanted.length || wanted.some((name) => isCalled(field, name))),
+          field.kind === 'number' && (!included.length || included.some((name) => hasName(field, name))),
       );
       values = rows.map((row) =>
         reduce(
           fields.map((field) => field.values[row] ?? null),
-          text(reducer) || 'sum',
+          asString(reducer) || 'sum',
         ),
       );
-      name ||= text(reducer) || 'Total';
+      name ||= asString(reducer) || 'Total';
     }
     const field: Field = { name, kind: 'number', labels: {}, values };
     const kept = options.replaceFields ? frame.fields.filter(({ kind }) => kind === 'time') : frame.fields;
@@ -163,12 +163,12 @@ const calculate: Transform = (frames, options) => {
 };
 
 const groupBy: Transform = (frames, options) => {
-  const wanted = asObject(options.fields);
+  const fieldOptions = asObject(options.fields);
   return frames.map((frame) => {
     const plans = frame.fields.flatMap((field) => {
-      const plan = asObject(wanted[field.name] ?? wanted[titleOf(field)]);
+      const plan = asObject(fieldOptions[field.name] ?? fieldOptions[titleOf(field)]);
       return plan.operation
-        ? [{ field, operation: plan.operation, calls: asList(plan.aggregations as string[]) }]
+        ? [{ field, operation: plan.operation, reducers: asList(plan.aggregations as string[]) }]
         : [];
     });
     const keys = plans.filter(({ operation }) => operation === 'groupby').map(({ field }) => field);
@@ -179,18 +179,18 @@ const groupBy: Transform = (frames, options) => {
       groups.set(key, [...(groups.get(key) ?? []), row]);
     }
     const members = [...groups.values()];
-    const fields = plans.flatMap(({ field, operation, calls }): Field[] => {
+    const fields = plans.flatMap(({ field, operation, reducers }): Field[] => {
       if (operation === 'groupby')
         return [{ ...field, values: members.map(([row = 0]) => field.values[row] ?? null) }];
-      return calls.map((call) => ({
+      return reducers.map((reducer) => ({
         ...field,
-        name: `${titleOf(field)} (${call})`,
+        name: `${titleOf(field)} (${reducer})`,
         display: undefined,
         kind: 'number',
         values: members.map((rows) =>
           reduce(
             rows.map((row) => field.values[row] ?? null),
-            call,
+            reducer,
           ),
         ),
       }));
@@ -203,7 +203,7 @@ const sortBy: Transform = (frames, options) => {
   const [first] = asList(options.sort as Json[]);
   const { field: name, desc } = asObject(first);
   return frames.map((frame) => {
-    const field = fieldNamed(frame, text(name));
+    const field = fieldNamed(frame, asString(name));
     if (!field) return frame;
     const rows = field.values.map((value, row) => ({ value, row }));
     rows.sort(({ value: a }, { value: b }) =>
@@ -219,11 +219,11 @@ const sortBy: Transform = (frames, options) => {
   });
 };
 
-const matchesNames = (field: Field, wanted: Json): boolean => {
-  const names = asList(wanted.names as string[]);
-  const pattern = text(wanted.pattern);
+const matchesNames = (field: Field, filter: Json): boolean => {
+  const names = asList(filter.names as string[]);
+  const pattern = asString(filter.pattern);
   return (
-    names.some((name) => isCalled(field, name)) ||
+    names.some((name) => hasName(field, name)) ||
     (pattern !== '' && regexOf(pattern, false).test(titleOf(field)))
   );
 };
@@ -242,7 +242,7 @@ const filterFields: Transform = (frames, options) => {
 };
 
 const rename: Transform = (frames, options) => {
-  const [regex, pattern] = [regexOf(text(options.regex), false), text(options.renamePattern)];
+  const [regex, pattern] = [regexOf(asString(options.regex), false), asString(options.renamePattern)];
   return frames.map((frame) => ({
     ...frame,
     fields: frame.fields.map((field) =>
@@ -283,18 +283,18 @@ const reduceFrames: Transform = (frames, options) => {
 
 const labelsToFields: Transform = (frames, options) => {
   const kept = asList(options.keepLabels as string[]);
-  const valueLabel = text(options.valueLabel);
+  const valueLabel = asString(options.valueLabel);
   const tables = frames.map((frame): Frame => {
     const value = frame.fields.find(({ kind, labels }) => kind === 'number' && Object.keys(labels).length);
     if (!value) return frame;
     const labels = Object.entries(value.labels).filter(
       ([name]) => name !== valueLabel && (!kept.length || kept.includes(name)),
     );
-    const columns = labels.map(([name, one]): Field => ({
+    const columns = labels.map(([name, labelValue]): Field => ({
       name,
       kind: 'text',
       labels: {},
-      values: value.values.map(() => one),
+      values: value.values.map(() => labelValue),
     }));
     const renamed = {
       ...value,
@@ -316,7 +316,7 @@ const CONDITIONS: Record<string, (value: Cell, options: Json) => boolean> = {
   notEqual: (value, { value: other }) => String(value) !== String(other),
   isNull: (value) => value === null,
   isNotNull: (value) => value !== null,
-  regex: (value, { value: pattern }) => regexOf(text(pattern), false).test(String(value)),
+  regex: (value, { value: pattern }) => regexOf(asString(pattern), false).test(String(value)),
   range: (value, { from, to }) => Number(value) >= Number(from) && Number(value) <= Number(to),
 };
 
@@ -324,17 +324,17 @@ const filterRows: Transform = (frames, options) => {
   const filters = asList(options.filters as Json[]);
   return frames.map((frame) => {
     const tests = filters.flatMap((filter) => {
-      const field = fieldNamed(frame, text(filter.fieldName));
+      const field = fieldNamed(frame, asString(filter.fieldName));
       const config = asObject(filter.config);
-      const condition = CONDITIONS[text(config.id)];
+      const condition = CONDITIONS[asString(config.id)];
       return field && condition
         ? [(row: number) => condition(field.values[row] ?? null, asObject(config.options))]
         : [];
     });
     if (!tests.length) return frame;
-    const holds = (row: number) =>
+    const matches = (row: number) =>
       options.match === 'all' ? tests.every((test) => test(row)) : tests.some((test) => test(row));
-    const isKept = (row: number) => holds(row) === (options.type !== 'exclude');
+    const isKept = (row: number) => matches(row) === (options.type !== 'exclude');
     return withRows(frame, Array.from({ length: lengthOf(frame) }, (_, row) => row).filter(isKept));
   });
 };
@@ -372,7 +372,7 @@ const TRANSFORMS: Record<string, Transform> = {
   sortBy,
   filterFieldsByName: filterFields,
   filterByRefId: (frames, { include }) =>
-    frames.filter(({ refId }) => regexOf(text(include), false).test(refId)),
+    frames.filter(({ refId }) => regexOf(asString(include), false).test(refId)),
   filterFrames: (frames) => frames,
   renameByRegex: rename,
   reduce: reduceFrames,
@@ -392,7 +392,7 @@ const TRANSFORMS: Record<string, Transform> = {
   convertFieldType: (frames) => frames,
 };
 
-export const knowsTransformation = (id: string) => id in TRANSFORMS;
+export const isSupportedTransformation = (id: string) => id in TRANSFORMS;
 
 export function transform(frames: Frame[], transformations: Transformation[] | undefined): Frame[] {
   return asList(transformations)

@@ -1,9 +1,9 @@
-/** The single values that stats, gauges, bars and pies show. */
-import { thresholdColour, fixedColour, show } from './fields';
+/** Reduces frames to the single values that stat, gauge, bar and pie panels display. */
+import { thresholdColour, fixedColour, displayValue } from './fields';
 import { type Field, type Frame, lengthOf, reduce, titleOf } from './frames';
 import { asList, asObject, type PanelJson, regexOf } from '../model/grafana';
 
-export interface Single {
+export interface StatValue {
   title: string;
   text: string;
   number: number | null;
@@ -11,27 +11,28 @@ export interface Single {
   field: Field;
 }
 
-export function singlesOf(frames: Frame[], panel: PanelJson): Single[] {
-  const { calcs, values, fields: wanted, limit } = asObject(asObject(panel.options).reduceOptions);
-  const [call] = asList(calcs as string[]);
-  const singles = frames.flatMap((frame): Single[] => {
-    const pattern = typeof wanted === 'string' && wanted ? regexOf(wanted) : undefined;
+export function statValuesOf(frames: Frame[], panel: PanelJson): StatValue[] {
+  const { calcs, values, fields: fieldPattern, limit } = asObject(asObject(panel.options).reduceOptions);
+  const [reducer] = asList(calcs as string[]);
+  const statValues = frames.flatMap((frame): StatValue[] => {
+    const pattern = typeof fieldPattern === 'string' && fieldPattern ? regexOf(fieldPattern) : undefined;
     const isShown = (field: Field) => (pattern ? pattern.test(titleOf(field)) : field.kind === 'number');
     const shown = frame.fields.filter(isShown);
-    if (!values) return shown.map((field) => single(titleOf(field), reduce(field.values, call), field));
-    // A value for each row, named by its texts.
+    if (!values)
+      return shown.map((field) => toStatValue(titleOf(field), reduce(field.values, reducer), field));
+    // One value for each row, named after the row's string fields.
     const names = frame.fields.filter(({ kind }) => kind === 'text');
     const rows = Array.from({ length: Math.min(lengthOf(frame), Number(limit ?? 100)) }, (_, row) => row);
     return rows.flatMap((row) => {
       const name = names.map(({ values }) => values[row]).join(' ');
-      return shown.map((field) => single(name || titleOf(field), field.values[row] ?? null, field));
+      return shown.map((field) => toStatValue(name || titleOf(field), field.values[row] ?? null, field));
     });
   });
-  return singles;
+  return statValues;
 }
 
-function single(title: string, value: string | number | null, field: Field): Single {
-  const { text, colour } = show(value, field);
+function toStatValue(title: string, value: string | number | null, field: Field): StatValue {
+  const { text, colour } = displayValue(value, field);
   const number = typeof value === 'number' ? value : null;
   return {
     title,
@@ -42,13 +43,13 @@ function single(title: string, value: string | number | null, field: Field): Sin
   };
 }
 
-/** Where a value lies between the least and the most, from 0 to 1. */
-export function shareOf({ number, field }: Single, all: Single[]): number {
+/** Returns the position of a value between the minimum and the maximum, from 0 to 1. */
+export function fractionOf({ number, field }: StatValue, all: StatValue[]): number {
   const { min, max } = field.config ?? {};
   const numbers = all.map(({ number }) => number ?? 0);
   const low = typeof min === 'number' ? min : Math.min(0, ...numbers);
   const isPercent = field.config?.unit === 'percent' || field.config?.unit === 'percentunit';
-  const most = isPercent ? (field.config?.unit === 'percent' ? 100 : 1) : Math.max(...numbers);
-  const high = typeof max === 'number' ? max : most;
+  const defaultMax = isPercent ? (field.config?.unit === 'percent' ? 100 : 1) : Math.max(...numbers);
+  const high = typeof max === 'number' ? max : defaultMax;
   return Math.min(1, Math.max(0, ((number ?? low) - low) / (high - low || 1)));
 }

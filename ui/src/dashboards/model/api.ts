@@ -1,20 +1,20 @@
-/** The dashboards that the server keeps for the tenant, and those that it has for all. */
+/** API calls for the tenant's stored dashboards and the built-in ones. */
 import { get, sendJson } from '../../api/client';
-import type { BoardJson } from './grafana';
+import type { DashboardJson } from './grafana';
 
-export interface Entry {
+export interface DashboardSummary {
   uid: string;
   title: string;
   tags: string[];
-  /** 0: it comes with Saturn, and nobody has changed it. */
+  /** 0 for a built-in dashboard that has not been modified. */
   version: number;
   time?: string;
   by?: string;
-  /** The series without which it shows nothing. */
+  /** Selector for the series that the dashboard needs in order to show data. */
   needs?: string;
 }
 
-export interface Version {
+export interface DashboardVersion {
   version: number;
   time: string;
   by: string;
@@ -23,22 +23,29 @@ export interface Version {
 
 const path = (uid: string) => `api/v1/dashboards/${encodeURIComponent(uid)}`;
 
-export const list = async () => (await get<{ dashboards: Entry[] }>('api/v1/dashboards')).data.dashboards;
+export const listDashboards = async () =>
+  (await get<{ dashboards: DashboardSummary[] }>('api/v1/dashboards')).data.dashboards;
 
-export async function open(uid: string, version?: number): Promise<{ board: BoardJson; version: number }> {
-  const { data } = await get<{ dashboard: BoardJson; version: number }>(path(uid), { version });
-  return { board: data.dashboard, version: data.version };
+export async function fetchDashboard(
+  uid: string,
+  version?: number,
+): Promise<{ dashboard: DashboardJson; version: number }> {
+  const { data } = await get<{ dashboard: DashboardJson; version: number }>(path(uid), { version });
+  return { dashboard: data.dashboard, version: data.version };
 }
 
-export const versions = async (uid: string) =>
-  (await get<{ versions: Version[] }>(`${path(uid)}/versions`)).data.versions;
+export const fetchVersions = async (uid: string) =>
+  (await get<{ versions: DashboardVersion[] }>(`${path(uid)}/versions`)).data.versions;
 
-/** `basedOn`: refused if somebody else has changed the dashboard since this version. */
-export async function save(board: BoardJson, basedOn?: number): Promise<{ uid: string; version: number }> {
+/** Saves a dashboard. The server rejects it if the dashboard has changed since version `basedOn`. */
+export async function saveDashboard(
+  dashboard: DashboardJson,
+  basedOn?: number,
+): Promise<{ uid: string; version: number }> {
   const query = basedOn === undefined ? '' : `?version=${basedOn}`;
   return (
-    await sendJson<{ data: { uid: string; version: number } }>('POST', `api/v1/dashboards${query}`, board)
+    await sendJson<{ data: { uid: string; version: number } }>('POST', `api/v1/dashboards${query}`, dashboard)
   ).data;
 }
 
-export const remove = (uid: string) => sendJson('DELETE', path(uid));
+export const deleteDashboard = (uid: string) => sendJson('DELETE', path(uid));

@@ -1,26 +1,34 @@
-/** Names everything in a dashboard that is not drawn, or otherwise than in Grafana. */
-import { knowsUnit } from '../../charts/units';
-import { knowsMatcher } from '../data/fields';
-import { annotationsOf, queryOf } from '../data/annotations';
+/** Lists the features of a dashboard that Saturn does not render, or renders differently from Grafana. */
+import { isSupportedUnit } from '../../charts/units';
+import { isSupportedMatcher } from '../data/fields';
+import { annotationQueries, queryOf } from '../data/annotations';
 import {
   allPanels,
   asList,
   asObject,
-  type BoardJson,
-  type Finding,
+  type DashboardJson,
+  type CompatibilityIssue,
   isKnownType,
   type PanelJson,
   type VariableJson,
 } from './grafana';
-import { knowsTransformation } from '../data/transform';
+import { isSupportedTransformation } from '../data/transform';
 
-/** Properties that only change details of the look. */
-const DETAILS =
+/** Override properties that are not reported, because they only affect details of the display. */
+const DISPLAY_PROPERTIES =
   /^(custom\.|color$|links$|description$|displayName$|displayNameFromDS$|filterable$|actions$|noValue$|thresholds$|mappings$|min$|max$|fieldMin|decimals$|unit$|path$|writeable$|nullValueMode$)/;
-const VARIABLES = new Set(['query', 'custom', 'constant', 'interval', 'textbox', 'datasource', 'switch']);
+const SUPPORTED_VARIABLE_TYPES = new Set([
+  'query',
+  'custom',
+  'constant',
+  'interval',
+  'textbox',
+  'datasource',
+  'switch',
+]);
 
-/** The kind of server that a panel or a query asks. Variables stand for a Prometheus. */
-function sourceOf(source: unknown): string {
+/** Returns the type of an unsupported data source, or an empty string. Variables count as Prometheus. */
+function unsupportedSource(source: unknown): string {
   const { type, uid } = asObject(source);
   if (typeof source === 'string')
     return /loki|influx|elastic|graphite|postgres|mysql|tempo/i.exec(source)?.[0] ?? '';
@@ -32,9 +40,9 @@ function sourceOf(source: unknown): string {
     : '';
 }
 
-function ofPanel(panel: PanelJson): string[] {
-  const findings: string[] = [];
-  const add = (what: string | false | undefined) => what && findings.push(what);
+function panelIssues(panel: PanelJson): string[] {
+  const messages: string[] = [];
+  const add = (message: string | false | undefined) => message && messages.push(message);
   const { libraryPanel } = panel;
   const targets = asList(panel.targets);
   add(
@@ -50,7 +58,7 @@ function ofPanel(panel: PanelJson): string[] {
         : `Saturn has no panel of the type ${panel.type}.`),
   );
   for (const target of targets) {
-    const source = sourceOf(target.datasource) || sourceOf(panel.datasource);
+    const source = unsupportedSource(target.datasource) || unsupportedSource(panel.datasource);
     if (source === 'expression')
       add(`The expression ${target.refId ?? ''} is not computed: write it in PromQL.`);
     else if (source) add(`The query ${target.refId ?? ''} asks ${source}: Saturn answers PromQL only.`);
@@ -58,7 +66,7 @@ function ofPanel(panel: PanelJson): string[] {
       add(`The query ${target.refId ?? ''} is empty.`);
   }
   for (const { id, disabled } of asList(panel.transformations))
-    add(!disabled && !knowsTransformation(id) && `The transformation ${id} is left out.`);
+    add(!disabled && !isSupportedTransformation(id) && `The transformation ${id} is left out.`);
   const { defaults, overrides } = panel.fieldConfig ?? {};
   const units = [
     asObject(defaults).unit,
@@ -69,35 +77,40 @@ function ofPanel(panel: PanelJson): string[] {
     ),
   ];
   for (const unit of units)
-    add(typeof unit === 'string' && !knowsUnit(unit) && `The unit ${unit} is shown by its name.`);
+    add(typeof unit === 'string' && !isSupportedUnit(unit) && `The unit ${unit} is shown by its name.`);
   for (const { matcher, properties } of asList(overrides)) {
-    add(!knowsMatcher(matcher.id) && `Settings for fields ${matcher.id} are left out.`);
-    for (const { id } of asList(properties)) add(!DETAILS.test(id) && `The setting ${id} is left out.`);
+    add(!isSupportedMatcher(matcher.id) && `Settings for fields ${matcher.id} are left out.`);
+    for (const { id } of asList(properties))
+      add(!DISPLAY_PROPERTIES.test(id) && `The setting ${id} is left out.`);
   }
   add(panel.alert !== undefined && 'Its alert is left out: make one from the graph.');
-  return findings;
+  return messages;
 }
 
-function ofVariable({ name, type, datasource }: VariableJson): Finding[] {
-  const source = type === 'query' && sourceOf(datasource);
-  if (source) return [{ where: `Variable ${name}`, what: `It asks ${source}: Saturn answers PromQL only.` }];
-  if (VARIABLES.has(type)) return [];
-  const what =
+function variableIssues({ name, type, datasource }: VariableJson): CompatibilityIssue[] {
+  const source = type === 'query' && unsupportedSource(datasource);
+  if (source)
+    return [{ location: `Variable ${name}`, message: `It asks ${source}: Saturn answers PromQL only.` }];
+  if (SUPPORTED_VARIABLE_TYPES.has(type)) return [];
+  const message =
     type === 'adhoc'
       ? 'Filters that are chosen later are left out.'
       : `Variables of the type ${type} are left out.`;
-  return [{ where: `Variable ${name}`, what }];
+  return [{ location: `Variable ${name}`, message }];
 }
 
-export function report(board: BoardJson): Finding[] {
-  const panels = allPanels(board).flatMap((panel) =>
-    [...new Set(ofPanel(panel))].map((what) => ({ where: panel.title || `Panel ${panel.id ?? ''}`, what })),
+export function checkCompatibility(dashboard: DashboardJson): CompatibilityIssue[] {
+  const panels = allPanels(dashboard).flatMap((panel) =>
+    [...new Set(panelIssues(panel))].map((message) => ({
+      location: panel.title || `Panel ${panel.id ?? ''}`,
+      message,
+    })),
   );
-  const ofMarks = annotationsOf(board)
-    .filter((one) => sourceOf(one.datasource) || !queryOf(one))
+  const annotationIssues = annotationQueries(dashboard)
+    .filter((annotation) => unsupportedSource(annotation.datasource) || !queryOf(annotation))
     .map(({ name }) => ({
-      where: `Annotation ${String(name)}`,
-      what: 'It is left out: Saturn finds annotations by PromQL only.',
+      location: `Annotation ${String(name)}`,
+      message: 'It is left out: Saturn finds annotations by PromQL only.',
     }));
-  return [...asList(board.templating?.list).flatMap(ofVariable), ...ofMarks, ...panels];
+  return [...asList(dashboard.templating?.list).flatMap(variableIssues), ...annotationIssues, ...panels];
 }

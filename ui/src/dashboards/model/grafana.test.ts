@@ -1,50 +1,52 @@
-/** Saturn's own dashboards, and popular ones from the conformance cases, are read and reported. */
+/**
+ * Tests of dashboard parsing, the compatibility check and the layout, with built-in and popular dashboards.
+ */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { allPanels, isKnownType, kindOf, type PanelJson, parseBoard } from './grafana';
+import { allPanels, isKnownType, kindOf, type PanelJson, parseDashboard } from './grafana';
 import { arrange, COLUMNS, layout } from './layout';
-import { modernised } from './legacy';
-import { report } from './compatibility';
-import { readQuery } from './variables';
+import { migratePanel } from './legacy';
+import { checkCompatibility } from './compatibility';
+import { parseVariableQuery } from './variables';
 
-const SHARED = join(import.meta.dirname, '../../../../../shared/grafana/dashboards');
-const SHIPPED = join(import.meta.dirname, '../../../../deploy/dashboards');
+const CONFORMANCE_DIR = join(import.meta.dirname, '../../../../../shared/grafana/dashboards');
+const BUILT_IN_DIR = join(import.meta.dirname, '../../../../deploy/dashboards');
 
-const files = (folder: string) =>
-  readdirSync(folder).map((name) => [name, readFileSync(join(folder, name), 'utf8')] as const);
+const files = (directory: string) =>
+  readdirSync(directory).map((name) => [name, readFileSync(join(directory, name), 'utf8')] as const);
 
-function expectDrawnOrNamed(text: string) {
-  const board = parseBoard(text);
-  const named = new Set(report(board).map(({ where }) => where));
-  for (const panel of allPanels(board)) {
-    expect(isKnownType(panel) || named.has(panel.title ?? ''), panel.title).toBe(true);
+function expectSupportedOrReported(text: string) {
+  const dashboard = parseDashboard(text);
+  const reported = new Set(checkCompatibility(dashboard).map(({ location }) => location));
+  for (const panel of allPanels(dashboard)) {
+    expect(isKnownType(panel) || reported.has(panel.title ?? ''), panel.title).toBe(true);
     expect(kindOf(panel)).not.toBe('unknown');
   }
-  for (const variable of board.templating?.list ?? []) {
+  for (const variable of dashboard.templating?.list ?? []) {
     const { query } = variable;
-    const asked =
+    const queryText =
       typeof query === 'string' ? query : ((query as { query?: string } | undefined)?.query ?? '');
-    if (variable.type === 'query') expect(readQuery(asked)?.kind, asked).toBeTruthy();
+    if (variable.type === 'query') expect(parseVariableQuery(queryText)?.kind, queryText).toBeTruthy();
   }
-  const panels = (board.panels ?? []).map(modernised);
+  const panels = (dashboard.panels ?? []).map(migratePanel);
   const keys = layout(panels, {}, new Set()).map(({ key }) => key);
   expect(new Set(keys).size).toBe(keys.length);
 }
 
 describe('dashboards', () => {
-  for (const [name, text] of files(SHIPPED)) {
-    it(`draw each panel of ${name}, or name it`, () => expectDrawnOrNamed(text));
+  for (const [name, text] of files(BUILT_IN_DIR)) {
+    it(`support or report every panel of ${name}`, () => expectSupportedOrReported(text));
   }
 
-  // `make test` skips it by its name if the cases are missing.
-  it('conformance: draw each panel of popular dashboards, or name it', () => {
-    const boards = files(SHARED);
-    for (const [, text] of boards) expectDrawnOrNamed(text);
-    expect(boards.length).toBeGreaterThanOrEqual(8);
+  // `make test` skips this test by its name if the conformance cases are missing.
+  it('conformance: support or report every panel of popular dashboards', () => {
+    const dashboards = files(CONFORMANCE_DIR);
+    for (const [, text] of dashboards) expectSupportedOrReported(text);
+    expect(dashboards.length).toBeGreaterThanOrEqual(8);
   });
 
-  it('name what they do not understand', () => {
+  it('report unsupported features', () => {
     const panels = [
       { type: 'nodeGraph', title: 'Graph of nodes', targets: [] },
       { type: 'geomap', title: 'Map', targets: [{ refId: 'A', expr: 'up' }] },
@@ -66,12 +68,20 @@ describe('dashboards', () => {
         fieldConfig: { defaults: { unit: 'parsecs' } },
       },
     ];
-    const findings = report(parseBoard(JSON.stringify({ title: 't', panels })));
-    expect(findings.map(({ where }) => where)).toEqual(['Graph of nodes', 'Map', 'Logs', 'Table', 'Unit']);
-    expect(findings.map(({ what }) => what).join()).toMatch(/nodeGraph.*geomap.*loki.*regression.*parsecs/);
+    const issues = checkCompatibility(parseDashboard(JSON.stringify({ title: 't', panels })));
+    expect(issues.map(({ location }) => location)).toEqual([
+      'Graph of nodes',
+      'Map',
+      'Logs',
+      'Table',
+      'Unit',
+    ]);
+    expect(issues.map(({ message }) => message).join()).toMatch(
+      /nodeGraph.*geomap.*loki.*regression.*parsecs/,
+    );
   });
 
-  it('have rows, in old versions', () => {
+  it('convert legacy rows to a grid', () => {
     const graph = {
       type: 'graph',
       span: 6,
@@ -79,23 +89,23 @@ describe('dashboards', () => {
       yaxes: [{ format: 'bytes' }, {}],
       stack: true,
     };
-    const board = parseBoard(
+    const dashboard = parseDashboard(
       JSON.stringify({ title: 't', rows: [{ title: 'r', showTitle: true, panels: [graph, graph, graph] }] }),
     );
-    expect(board.panels?.map(({ gridPos }) => gridPos)).toEqual([
+    expect(dashboard.panels?.map(({ gridPos }) => gridPos)).toEqual([
       { x: 0, y: 0, w: 24, h: 1 },
       { x: 0, y: 1, w: 12, h: 7 },
       { x: 12, y: 1, w: 12, h: 7 },
       { x: 0, y: 8, w: 12, h: 7 },
     ]);
-    const [, first] = board.panels ?? [];
-    expect(modernised(first!).fieldConfig?.defaults).toMatchObject({
+    const [, first] = dashboard.panels ?? [];
+    expect(migratePanel(first!).fieldConfig?.defaults).toMatchObject({
       unit: 'bytes',
       custom: { stacking: { mode: 'normal' } },
     });
   });
 
-  it('had other words for single values and tables', () => {
+  it('migrate legacy singlestat and table panels', () => {
     const stat = {
       type: 'singlestat',
       format: 's',
@@ -103,7 +113,7 @@ describe('dashboards', () => {
       thresholds: '1,2',
       colors: ['green', 'orange', 'red'],
     };
-    const config = modernised(stat as PanelJson).fieldConfig?.defaults;
+    const config = migratePanel(stat as PanelJson).fieldConfig?.defaults;
     expect(config).toMatchObject({
       unit: 's',
       mappings: [{ type: 'value', options: { null: { text: 'N/A' } } }],
@@ -115,19 +125,19 @@ describe('dashboards', () => {
       { pattern: 'Time', type: 'hidden' },
       { pattern: '/Value/', type: 'number', unit: 'bytes', alias: 'Size' },
     ];
-    const overrides = modernised({ type: 'table', styles }).fieldConfig?.overrides;
+    const overrides = migratePanel({ type: 'table', styles }).fieldConfig?.overrides;
     expect(overrides?.map(({ matcher }) => matcher.id)).toEqual(['byName', 'byRegexp']);
   });
 
-  it('lose the copies that Grafana has made', () => {
+  it('drop saved copies of repeated panels', () => {
     const panels = [
       { type: 'graph', repeat: 'host', id: 1 },
       { type: 'graph', repeatPanelId: 1, id: 2 },
     ];
-    expect(parseBoard(JSON.stringify({ title: 't', panels })).panels).toHaveLength(1);
+    expect(parseDashboard(JSON.stringify({ title: 't', panels })).panels).toHaveLength(1);
   });
 
-  it('can be resources, in new versions', () => {
+  it('are parsed from the v2 resource schema', () => {
     const query = {
       kind: 'PanelQuery',
       spec: { refId: 'A', query: { kind: 'DataQuery', group: 'prometheus', spec: { expr: 'up' } } },
@@ -154,7 +164,7 @@ describe('dashboards', () => {
       layout: { kind: 'GridLayout', spec: { items: [item] } },
       variables: [],
     };
-    const board = parseBoard(
+    const dashboard = parseDashboard(
       JSON.stringify({
         apiVersion: 'dashboard.grafana.app/v2',
         kind: 'Dashboard',
@@ -162,41 +172,46 @@ describe('dashboards', () => {
         spec,
       }),
     );
-    expect(board.panels).toMatchObject([
+    expect(dashboard.panels).toMatchObject([
       { type: 'stat', title: 'Up', gridPos: { x: 6, y: 2, w: 6, h: 4 }, targets: [{ expr: 'up' }] },
     ]);
-    expect(report(board)).toEqual([]);
+    expect(checkCompatibility(dashboard)).toEqual([]);
   });
 
-  it('are refused with a reason if they are none', () => {
-    expect(() => parseBoard('{')).toThrow(/no JSON/);
-    expect(() => parseBoard('{"a": 1}')).toThrow(/no dashboard/);
+  it('are rejected with a reason if they are invalid', () => {
+    expect(() => parseDashboard('{')).toThrow(/no JSON/);
+    expect(() => parseDashboard('{"a": 1}')).toThrow(/no dashboard/);
   });
 });
 
 describe('panels', () => {
-  it('never cover each other, however they are moved', () => {
+  it('never overlap after random moves', () => {
     let seed = 7;
     const random = (below: number) => {
       seed = (seed * 48_271) % 2_147_483_647;
       return seed % below;
     };
-    let places = Array.from({ length: 9 }, (_, index) => ({
+    let positions = Array.from({ length: 9 }, (_, index) => ({
       x: (index % 3) * 8,
       y: Math.floor(index / 3) * 8,
       w: 8,
       h: 8,
     }));
     for (let step = 0; step < 500; step += 1) {
-      const moved = random(places.length);
-      places = arrange(places, moved, { x: random(30) - 3, y: random(40) - 3, w: random(28), h: random(14) });
+      const moved = random(positions.length);
+      positions = arrange(positions, moved, {
+        x: random(30) - 3,
+        y: random(40) - 3,
+        w: random(28),
+        h: random(14),
+      });
       const cells = new Set<string>();
-      for (const { x, y, w, h } of places) {
+      for (const { x, y, w, h } of positions) {
         expect(x >= 0 && y >= 0 && x + w <= COLUMNS && w > 0 && h > 0).toBe(true);
         for (let cell = 0; cell < w * h; cell += 1)
           cells.add(`${x + (cell % w)},${y + Math.floor(cell / w)}`);
       }
-      expect(cells.size).toBe(places.reduce((sum, { w, h }) => sum + w * h, 0));
+      expect(cells.size).toBe(positions.reduce((sum, { w, h }) => sum + w * h, 0));
     }
   });
 });

@@ -1,6 +1,7 @@
 /**
- * Grafana's JSON, as far as Saturn understands it. Dashboards are stored as they are, so they can go back to Grafana: what is not
- * understood is kept, and named.
+ * Types and parser for Grafana's dashboard JSON.
+ *
+ * Unsupported properties are preserved and reported, so that a dashboard can be exported back to Grafana.
  */
 
 export type Json = Record<string, unknown>;
@@ -33,7 +34,7 @@ export interface FieldConfig {
   overrides?: Override[];
 }
 
-export interface Place {
+export interface GridPos {
   x: number;
   y: number;
   w: number;
@@ -45,7 +46,7 @@ export interface PanelJson {
   type?: string;
   title?: string;
   description?: string;
-  gridPos?: Place;
+  gridPos?: GridPos;
   targets?: Target[];
   fieldConfig?: FieldConfig;
   options?: Json;
@@ -80,7 +81,7 @@ export interface VariableJson {
   [other: string]: unknown;
 }
 
-export interface BoardJson {
+export interface DashboardJson {
   uid?: string;
   title?: string;
   description?: string;
@@ -94,15 +95,15 @@ export interface BoardJson {
   [other: string]: unknown;
 }
 
-/** Something that is not drawn, or otherwise than in Grafana. */
-export interface Finding {
-  /** The title of the panel, or what else it is about. */
-  where: string;
-  what: string;
+/** A feature that Saturn does not render, or renders differently from Grafana. */
+export interface CompatibilityIssue {
+  /** Title of the affected panel, variable or annotation. */
+  location: string;
+  message: string;
 }
 
-/** What a panel is drawn as. */
-export type Kind =
+/** The view that renders a panel. */
+export type PanelKind =
   | 'graph'
   | 'stat'
   | 'gauge'
@@ -118,7 +119,7 @@ export type Kind =
   | 'links'
   | 'unknown';
 
-const KINDS: Record<string, Kind> = {
+const KINDS: Record<string, PanelKind> = {
   timeseries: 'graph',
   graph: 'graph',
   trend: 'graph',
@@ -142,8 +143,8 @@ const KINDS: Record<string, Kind> = {
   row: 'row',
 };
 
-/** A type that is not known is a graph if it has queries. */
-export function kindOf(panel: PanelJson): Kind {
+/** Returns the view for a panel. An unknown type is rendered as a graph if it has queries. */
+export function kindOf(panel: PanelJson): PanelKind {
   const kind = KINDS[panel.type ?? ''];
   return kind ?? (panel.targets?.some(({ expr }) => expr) ? 'graph' : 'unknown');
 }
@@ -154,15 +155,18 @@ export const asList = <T>(value: T[] | null | undefined): T[] => (Array.isArray(
 export const asObject = (value: unknown): Json =>
   value && typeof value === 'object' && !Array.isArray(value) ? (value as Json) : {};
 
-/** A regular expression as Grafana writes it: `/a.b/i`, or plain, and then for the whole text or a part of it. */
-export function regexOf(pattern: string, isWhole = true): RegExp {
+/**
+ * Parses a Grafana regular expression, either `/a.b/i` or a plain pattern. A plain pattern is anchored if
+ * `isAnchored` is set.
+ */
+export function regexOf(pattern: string, isAnchored = true): RegExp {
   const [, inner, flags] = /^\/(.*)\/([gimsuy]*)$/s.exec(pattern) ?? [];
   if (inner !== undefined) return new RegExp(inner, flags?.replace('g', ''));
-  return new RegExp(isWhole ? `^(?:${pattern})$` : pattern);
+  return new RegExp(isAnchored ? `^(?:${pattern})$` : pattern);
 }
 
-/** The dashboard in a text: exported, as an answer of Grafana's API, or as a resource of Kubernetes. */
-export function parseBoard(text: string): BoardJson {
+/** Parses a dashboard from an export, a Grafana API response or a Kubernetes-style resource. */
+export function parseDashboard(text: string): DashboardJson {
   let json: unknown;
   try {
     json = JSON.parse(text);
@@ -170,28 +174,28 @@ export function parseBoard(text: string): BoardJson {
     throw new Error(`This is no JSON: ${error instanceof Error ? error.message : 'it cannot be read'}`);
   }
   const outer = asObject(json);
-  const board = asObject(
+  const dashboard = asObject(
     outer.dashboard ??
       (outer.spec && outer.kind === 'Dashboard'
         ? { title: asObject(outer.metadata).name, ...asObject(outer.spec) }
         : outer),
   );
-  if (board.elements) return fromResource(board);
-  if (!board.title || !(Array.isArray(board.panels) || Array.isArray(board.rows))) {
+  if (dashboard.elements) return fromResource(dashboard);
+  if (!dashboard.title || !(Array.isArray(dashboard.panels) || Array.isArray(dashboard.rows))) {
     throw new Error('This is no dashboard: expected Grafana’s JSON, an object with a title and panels.');
   }
-  const { panels, ...rest } = fromRows(board as BoardJson);
-  // Grafana saves the copies of repeated panels, too, and makes them anew.
-  const own = (panels: PanelJson[]): PanelJson[] =>
+  const { panels, ...rest } = fromRows(dashboard as DashboardJson);
+  // Grafana also saves the copies of repeated panels. Drop them, because they are generated again.
+  const withoutCopies = (panels: PanelJson[]): PanelJson[] =>
     panels
       .filter(({ repeatPanelId }) => !repeatPanelId)
-      .map((panel) => (panel.panels ? { ...panel, panels: own(panel.panels) } : panel));
-  return { ...rest, panels: own(asList(panels)) };
+      .map((panel) => (panel.panels ? { ...panel, panels: withoutCopies(panel.panels) } : panel));
+  return { ...rest, panels: withoutCopies(asList(panels)) };
 }
 
-/** Before version 5, Grafana had rows of panels with spans of 12. */
-function fromRows(board: BoardJson): BoardJson {
-  const rows = board.rows as
+/** Converts the layout used before Grafana 5, with rows that are 12 spans wide, to a grid. */
+function fromRows(dashboard: DashboardJson): DashboardJson {
+  const rows = dashboard.rows as
     | {
         title?: string;
         showTitle?: boolean;
@@ -200,7 +204,7 @@ function fromRows(board: BoardJson): BoardJson {
         panels?: PanelJson[];
       }[]
     | undefined;
-  if (!Array.isArray(rows) || board.panels?.length) return board;
+  if (!Array.isArray(rows) || dashboard.panels?.length) return dashboard;
   const panels: PanelJson[] = [];
   let y = 0;
   for (const row of rows) {
@@ -216,27 +220,27 @@ function fromRows(board: BoardJson): BoardJson {
     }
     y += height;
   }
-  const { rows: _, ...rest } = board;
+  const { rows: _, ...rest } = dashboard;
   return { ...rest, panels };
 }
 
-/** Grafana's newest form keeps panels as elements, and their places apart. */
-function fromResource(board: Json): BoardJson {
-  const elements = asObject(board.elements);
-  const panel = (name: string, place: Place): PanelJson => {
+/** Converts Grafana's v2 schema, which stores panels as elements separately from their layout. */
+function fromResource(dashboard: Json): DashboardJson {
+  const elements = asObject(dashboard.elements);
+  const panel = (name: string, gridPos: GridPos): PanelJson => {
     const spec = asObject(asObject(elements[name]).spec);
     const view = asObject(spec.vizConfig);
     const viewSpec = asObject(view.spec);
     const data = asObject(asObject(spec.data).spec);
     const targets = asList(data.queries as Json[]).map((query): Target => {
-      const one = asObject(query.spec);
-      const inner = asObject(one.query ?? one);
-      return { ...asObject(inner.spec), refId: String(one.refId ?? ''), hide: Boolean(one.hidden) };
+      const entry = asObject(query.spec);
+      const inner = asObject(entry.query ?? entry);
+      return { ...asObject(inner.spec), refId: String(entry.refId ?? ''), hide: Boolean(entry.hidden) };
     });
-    const transformations = asList(data.transformations as Json[]).map((one): Transformation => {
-      const { id, options } = asObject(one.spec);
+    const transformations = asList(data.transformations as Json[]).map((entry): Transformation => {
+      const { id, options } = asObject(entry.spec);
       return {
-        id: String(one.kind === 'Transformation' ? one.group : (id ?? one.kind)),
+        id: String(entry.kind === 'Transformation' ? entry.group : (id ?? entry.kind)),
         options: asObject(options),
       };
     });
@@ -244,7 +248,7 @@ function fromResource(board: Json): BoardJson {
       type: String(view.group ?? view.kind ?? ''),
       title: String(spec.title ?? ''),
       description: String(spec.description ?? ''),
-      gridPos: place,
+      gridPos,
       targets,
       transformations,
       fieldConfig: viewSpec.fieldConfig as FieldConfig,
@@ -253,7 +257,7 @@ function fromResource(board: Json): BoardJson {
   };
   const panels: PanelJson[] = [];
   let bottom = 0;
-  const lay = (layout: Json): void => {
+  const addLayout = (layout: Json): void => {
     const spec = asObject(layout.spec);
     const top = bottom;
     if (layout.kind === 'RowsLayout' || layout.kind === 'TabsLayout') {
@@ -264,22 +268,22 @@ function fromResource(board: Json): BoardJson {
           title: String(inner.title ?? ''),
           gridPos: { x: 0, y: bottom++, w: 24, h: 1 },
         });
-        lay(asObject(inner.layout));
+        addLayout(asObject(inner.layout));
       }
       return;
     }
     asList(spec.items as Json[]).forEach((item, index) => {
       const inner = asObject(item.spec);
       const name = String(asObject(inner.element).name ?? '');
-      // An automatic layout says nothing about places.
+      // An automatic layout has no positions.
       const [x, y] = [Number(inner.x ?? (index % 3) * 8), Number(inner.y ?? Math.floor(index / 3) * 8)];
-      const place = { x, y: top + y, w: Number(inner.width ?? 8), h: Number(inner.height ?? 8) };
-      panels.push(panel(name, place));
-      bottom = Math.max(bottom, place.y + place.h);
+      const gridPos = { x, y: top + y, w: Number(inner.width ?? 8), h: Number(inner.height ?? 8) };
+      panels.push(panel(name, gridPos));
+      bottom = Math.max(bottom, gridPos.y + gridPos.h);
     });
   };
-  lay(asObject(board.layout));
-  const variables = asList(board.variables as Json[]).map((variable): VariableJson => {
+  addLayout(asObject(dashboard.layout));
+  const variables = asList(dashboard.variables as Json[]).map((variable): VariableJson => {
     const spec = asObject(variable.spec);
     const type = String(variable.kind ?? '')
       .replace(/Variable$/, '')
@@ -287,12 +291,12 @@ function fromResource(board: Json): BoardJson {
     const query = asObject(asObject(spec.query).spec).query ?? spec.query ?? spec.definition;
     return { ...spec, name: String(spec.name), type: type === 'text' ? 'textbox' : type, query };
   });
-  const times = asObject(board.timeSettings);
+  const times = asObject(dashboard.timeSettings);
   return {
-    uid: board.uid as string | undefined,
-    title: String(board.title ?? 'Dashboard'),
-    description: String(board.description ?? ''),
-    tags: asList(board.tags as string[]),
+    uid: dashboard.uid as string | undefined,
+    title: String(dashboard.title ?? 'Dashboard'),
+    description: String(dashboard.description ?? ''),
+    tags: asList(dashboard.tags as string[]),
     panels,
     templating: { list: variables },
     time: { from: String(times.from ?? 'now-1h'), to: String(times.to ?? 'now') },
@@ -301,7 +305,7 @@ function fromResource(board: Json): BoardJson {
   };
 }
 
-/** All panels, those in collapsed rows among them. */
-export function allPanels(board: BoardJson): PanelJson[] {
-  return asList(board.panels).flatMap((panel) => [panel, ...asList(panel.panels)]);
+/** Returns all panels, including those in collapsed rows. */
+export function allPanels(dashboard: DashboardJson): PanelJson[] {
+  return asList(dashboard.panels).flatMap((panel) => [panel, ...asList(panel.panels)]);
 }

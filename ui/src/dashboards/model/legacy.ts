@@ -1,4 +1,4 @@
-/** Panels of old versions of Grafana said the same in other words. */
+/** Migrates panels from old Grafana versions to the current options and field configuration. */
 import { asList, asObject, type FieldConfig, type Json, type Override, type PanelJson } from './grafana';
 
 const REDUCERS: Record<string, string> = {
@@ -10,12 +10,12 @@ const REDUCERS: Record<string, string> = {
   first: 'firstNotNull',
 };
 
-/** `60,80` with three colours. */
-function thresholdsOf(texts: unknown, colours: unknown): Json | undefined {
-  const limits = String(texts ?? '')
+/** Converts legacy thresholds, such as `60,80` with three colours. */
+function thresholdsOf(thresholds: unknown, colours: unknown): Json | undefined {
+  const limits = String(thresholds ?? '')
     .split(',')
     .map(Number)
-    .filter((limit) => !Number.isNaN(limit) && texts);
+    .filter((limit) => !Number.isNaN(limit) && thresholds);
   const names = asList(colours as string[]);
   if (!limits.length) return undefined;
   return {
@@ -24,7 +24,7 @@ function thresholdsOf(texts: unknown, colours: unknown): Json | undefined {
   };
 }
 
-/** Texts for values, as single values had them. */
+/** Converts the value and range mappings of a singlestat panel. */
 function mappingsOf(panel: PanelJson): Json[] {
   const values = asList(panel.valueMaps as Json[]).map(({ value, text }) => ({
     type: 'value',
@@ -37,7 +37,7 @@ function mappingsOf(panel: PanelJson): Json[] {
   return panel.mappingType === 2 ? ranges : values;
 }
 
-/** What old tables said about their columns. */
+/** Converts the column styles of a legacy table to overrides. */
 function columnsOf(styles: Json[]): Override[] {
   return styles.map(({ pattern, alias, type, unit, decimals }) => {
     const text = String(pattern ?? '');
@@ -50,7 +50,7 @@ function columnsOf(styles: Json[]): Override[] {
   });
 }
 
-export function modernised(panel: PanelJson): PanelJson {
+export function migratePanel(panel: PanelJson): PanelJson {
   if (panel.fieldConfig?.defaults?.unit !== undefined) return panel;
   if (panel.type === 'singlestat') {
     const defaults = {
@@ -79,9 +79,9 @@ export function modernised(panel: PanelJson): PanelJson {
     stacking,
     drawStyle: shape,
   };
-  const number = (value: unknown) =>
+  const asNumber = (value: unknown) =>
     value === null || value === undefined || value === '' ? undefined : Number(value);
-  const defaults = { unit: left?.format, min: number(left?.min), max: number(left?.max), custom };
+  const defaults = { unit: left?.format, min: asNumber(left?.min), max: asNumber(left?.max), custom };
   const overrides = asList(panel.seriesOverrides as Json[]).map((override) => {
     const properties = [];
     if (override.yaxis === 2)

@@ -1,40 +1,40 @@
-/** The variables of a dashboard: what can be chosen, and what becomes of their names in queries. */
+/** Dashboard variables: resolves their options and interpolates them into queries. */
 import { get, post } from '../../api/client';
-import { withSteps } from '../../api/query';
-import { nameOf, type Series } from '../../charts/series';
-import type { Range } from '../../time.svelte';
+import { expandTimeVariables } from '../../api/query';
+import { seriesName, type Series } from '../../charts/series';
+import type { TimeRange } from '../../time.svelte';
 import { asList, asObject, regexOf, type VariableJson } from './grafana';
 
-/** What stands for all options. */
+/** The value of the "All" option. */
 export const ALL = '$__all';
 const OPTIONS_MAX = 5000;
 
 export interface Variable {
   json: VariableJson;
   options: string[];
-  chosen: string[];
+  selected: string[];
 }
 
-export type Values = Record<string, Variable>;
+export type VariableValues = Record<string, Variable>;
 
 const escapeRegex = (text: string) => text.replace(/[\\^$*+?.()|[\]{}]/g, '\\$&');
-/** Within the quotes of a query. */
+/** Escapes a value for a quoted PromQL string. */
 const escapeQuoted = (text: string) => text.replace(/\\/g, '\\\\').replace(/"/g, '\\"');
-const forRegex = (text: string) => escapeRegex(text).replace(/\\/g, '\\\\').replace(/"/g, '\\"');
+const escapeQuotedRegex = (text: string) => escapeRegex(text).replace(/\\/g, '\\\\').replace(/"/g, '\\"');
 
-/** A value in the form that its place asks for. `query`: within the quotes of PromQL. */
-function formatted(variable: Variable, format: string): string {
-  const { json, options, chosen } = variable;
-  const isAll = chosen.includes(ALL);
+/** Formats a variable's value. The format `query` escapes it for a quoted PromQL string. */
+function formatVariable(variable: Variable, format: string): string {
+  const { json, options, selected } = variable;
+  const isAll = selected.includes(ALL);
   if (isAll && json.allValue) return json.allValue;
-  const values = isAll ? options.filter((option) => option !== ALL) : chosen;
-  // What follows from the step is known when the query is sent.
+  const values = isAll ? options.filter((option) => option !== ALL) : selected;
+  // An automatic interval depends on the step, so it is expanded when the query is sent.
   const [first = ''] = json.type === 'interval' && values[0] === 'auto' ? ['$__interval'] : values;
   switch (format) {
     case 'query': {
       if (!json.multi && !json.includeAll)
         return json.type === 'query' || json.type === 'custom' ? escapeQuoted(first) : first;
-      return values.length === 1 ? forRegex(first) : `(${values.map(forRegex).join('|')})`;
+      return values.length === 1 ? escapeQuotedRegex(first) : `(${values.map(escapeQuotedRegex).join('|')})`;
     }
     case 'regex':
       return values.length === 1 ? escapeRegex(first) : `(${values.map(escapeRegex).join('|')})`;
@@ -61,26 +61,33 @@ function formatted(variable: Variable, format: string): string {
   }
 }
 
-/** Replaces `$name`, `${name:format}` and `[[name]]`. Names that are no variables stay. */
-export function interpolate(text: string, values: Values, format = 'query'): string {
+/** Replaces `$name`, `${name:format}` and `[[name]]`. Unknown names are left unchanged. */
+export function interpolate(text: string, values: VariableValues, format = 'query'): string {
   return text.replace(
     /\$(\w+)|\$\{(\w+)(?:\.[^:}]+)?(?::(\w+))?\}|\[\[(\w+?)(?::(\w+))?\]\]/g,
-    (whole, plain?: string, braced?: string, asked?: string, old?: string, oldAsked?: string) => {
-      const variable = values[plain ?? braced ?? old ?? ''];
-      return variable ? formatted(variable, asked ?? oldAsked ?? format) : whole;
+    (
+      match,
+      plain?: string,
+      braced?: string,
+      bracedFormat?: string,
+      legacy?: string,
+      legacyFormat?: string,
+    ) => {
+      const variable = values[plain ?? braced ?? legacy ?? ''];
+      return variable ? formatVariable(variable, bracedFormat ?? legacyFormat ?? format) : match;
     },
   );
 }
 
-/** The text of a query, which can be in an object. */
+/** Returns a variable's query, which Grafana stores as a string or inside an object. */
 export function queryText(json: VariableJson): string {
   if (typeof json.query === 'string') return json.query;
   const { query } = asObject(json.query);
   return typeof query === 'string' ? query : (json.definition ?? '');
 }
 
-/** What a query of a variable asks for. */
-export function readQuery(
+/** Parses a variable query, such as `label_values(up, job)`. */
+export function parseVariableQuery(
   text: string,
 ): { kind: 'values' | 'metrics' | 'names' | 'result'; selector?: string; label?: string } | undefined {
   const values = /^label_values\(\s*(?:(.+),)?\s*([\w$.{}[\]:]+)\s*\)\s*$/s.exec(text);
@@ -91,47 +98,51 @@ export function readQuery(
   return { kind: kinds[other[1] as keyof typeof kinds], selector: other[2] };
 }
 
-async function optionsOfQuery(json: VariableJson, values: Values, range: Range): Promise<string[]> {
-  const asked = readQuery(interpolate(queryText(json), values));
-  if (!asked) return [];
-  const { kind, selector, label } = asked;
-  const within = { start: range.start, end: range.end, limit: OPTIONS_MAX };
+async function optionsOfQuery(
+  json: VariableJson,
+  values: VariableValues,
+  range: TimeRange,
+): Promise<string[]> {
+  const parsed = parseVariableQuery(interpolate(queryText(json), values));
+  if (!parsed) return [];
+  const { kind, selector, label } = parsed;
+  const bounds = { start: range.start, end: range.end, limit: OPTIONS_MAX };
   if (kind === 'values') {
     const match = selector ? { 'match[]': selector } : {};
     return (
-      await get<string[]>(`api/v1/label/${encodeURIComponent(label ?? '')}/values`, { ...match, ...within })
+      await get<string[]>(`api/v1/label/${encodeURIComponent(label ?? '')}/values`, { ...match, ...bounds })
     ).data;
   }
   if (kind === 'metrics') {
     const match = `{__name__=~${JSON.stringify(selector || '.+')}}`;
-    return (await get<string[]>('api/v1/label/__name__/values', { 'match[]': match, ...within })).data;
+    return (await get<string[]>('api/v1/label/__name__/values', { 'match[]': match, ...bounds })).data;
   }
-  if (kind === 'names') return (await get<string[]>('api/v1/labels', within)).data;
-  const query = withSteps(selector ?? '', 60, range);
+  if (kind === 'names') return (await get<string[]>('api/v1/labels', bounds)).data;
+  const query = expandTimeVariables(selector ?? '', 60, range);
   const { data } = await post<{ result: Series[] }>('api/v1/query', { query, time: range.end });
   return data.result.map(
-    ({ metric, value }) => `${nameOf(metric)} ${value?.[1] ?? ''} ${(value?.[0] ?? 0) * 1000}`,
+    ({ metric, value }) => `${seriesName(metric)} ${value?.[1] ?? ''} ${(value?.[0] ?? 0) * 1000}`,
   );
 }
 
-/** Keeps the options that a regular expression finds, or the part of them that it has in parentheses. */
-export function filtered(options: string[], regex = ''): string[] {
+/** Keeps the options that match the regular expression, reduced to its capture group if it has one. */
+export function filterOptions(options: string[], regex = ''): string[] {
   if (!regex) return options;
-  let wanted: RegExp;
+  let pattern: RegExp;
   try {
-    wanted = regexOf(regex);
+    pattern = regexOf(regex);
   } catch {
     return options;
   }
-  const found = options.flatMap((option) => {
-    const match = wanted.exec(option);
+  const matches = options.flatMap((option) => {
+    const match = pattern.exec(option);
     return match ? [match.groups?.value ?? match[1] ?? option] : [];
   });
-  return [...new Set(found)];
+  return [...new Set(matches)];
 }
 
-/** In the order that Grafana's numbers stand for. */
-function sorted(options: string[], order = 0): string[] {
+/** Sorts options by Grafana's numeric sort code. */
+function sortOptions(options: string[], order = 0): string[] {
   if (order === 0) return options;
   const number = (text: string) => Number(/\d+(\.\d+)?/.exec(text)?.[0] ?? -1);
   const compare = [
@@ -144,18 +155,21 @@ function sorted(options: string[], order = 0): string[] {
   return order % 2 === 0 ? all.reverse() : all;
 }
 
-/** `a, b : c` has the values a and c. */
+/** Parses the options of a custom variable. `a, b : c` has the values `a` and `c`. */
 const customOptions = (text: string) =>
   text
     .split(/(?<!\\),/)
     .map((option) => (option.split(/\s+:\s+/).at(-1) ?? '').replace(/\\,/g, ',').trim())
     .filter(Boolean);
 
-async function optionsOf(json: VariableJson, values: Values, range: Range): Promise<string[]> {
+async function optionsOf(json: VariableJson, values: VariableValues, range: TimeRange): Promise<string[]> {
   switch (json.type) {
     case 'query':
-      return sorted(
-        filtered(await optionsOfQuery(json, values, range), interpolate(json.regex ?? '', values, 'regex')),
+      return sortOptions(
+        filterOptions(
+          await optionsOfQuery(json, values, range),
+          interpolate(json.regex ?? '', values, 'regex'),
+        ),
         json.sort,
       );
     case 'custom':
@@ -172,31 +186,33 @@ async function optionsOf(json: VariableJson, values: Values, range: Range): Prom
   }
 }
 
-const asTexts = (value: unknown): string[] =>
+const asStrings = (value: unknown): string[] =>
   (Array.isArray(value) ? value : value === undefined || value === null ? [] : [value]).map(String);
 
-/** What was chosen in the address, else in the JSON, if it is still there; else the first. */
-function choose(json: VariableJson, options: string[], inAddress: string[]): string[] {
-  if (json.type === 'textbox') return inAddress.length ? inAddress : options;
-  const isThere = (value: string) => options.includes(value) || (value === ALL && json.includeAll);
-  for (const values of [inAddress, asTexts(json.current?.value)]) {
-    const there = values.filter(isThere);
-    if (there.length) return json.multi ? there : there.slice(0, 1);
+/** Selects the valid values from the URL, else those saved in the JSON, else "All" or the first option. */
+function selectValues(json: VariableJson, options: string[], fromUrl: string[]): string[] {
+  if (json.type === 'textbox') return fromUrl.length ? fromUrl : options;
+  const isValid = (value: string) => options.includes(value) || (value === ALL && json.includeAll);
+  for (const values of [fromUrl, asStrings(json.current?.value)]) {
+    const valid = values.filter(isValid);
+    if (valid.length) return json.multi ? valid : valid.slice(0, 1);
   }
   return json.includeAll ? [ALL] : options.slice(0, 1);
 }
 
-/** Finds what all variables can be and are. Later ones may depend on earlier ones. */
-export async function resolve(
+/**
+ * Resolves the options and selection of all variables in order, since later ones may depend on earlier ones.
+ */
+export async function resolveVariables(
   list: VariableJson[],
-  range: Range,
-  inAddress: (name: string) => string[],
-): Promise<Values> {
-  const values: Values = {};
+  range: TimeRange,
+  fromUrl: (name: string) => string[],
+): Promise<VariableValues> {
+  const values: VariableValues = {};
   for (const json of list) {
     if (json.type === 'adhoc') continue;
     const options = await optionsOf(json, values, range);
-    values[json.name] = { json, options, chosen: choose(json, options, inAddress(json.name)) };
+    values[json.name] = { json, options, selected: selectValues(json, options, fromUrl(json.name)) };
   }
   return values;
 }

@@ -1,17 +1,18 @@
+<!-- Alert list panel. -->
 <script lang="ts">
-  import { activeAlerts } from '../../alerts/alerts';
-  import { reason } from '../../api/client';
+  import { fetchActiveAlerts } from '../../alerts/alerts';
+  import { describeError } from '../../api/client';
   import LabelTags from '../../components/LabelTags.svelte';
   import { link } from '../../router.svelte';
   import { time } from '../../time.svelte';
 
-  const found = $derived.by(() => {
+  const request = $derived.by(() => {
     void time.range;
-    return activeAlerts();
+    return fetchActiveAlerts();
   });
 </script>
 
-{#await found then { data }}
+{#await request then { data }}
   <ul>
     {#each data.alerts as { labels, annotations, state }, index (index)}
       <li>
@@ -22,7 +23,7 @@
       </li>
     {:else}<li class="quiet">No alert fires.</li>{/each}
   </ul>
-{:catch error}<p class="quiet">{reason(error)}</p>{/await}
+{:catch error}<p class="quiet">{describeError(error)}</p>{/await}
 
 <style>
   ul {

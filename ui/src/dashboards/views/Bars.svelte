@@ -1,16 +1,16 @@
-<!-- Values side by side, as bars. -->
+<!-- Bar gauge and bar chart panels. -->
 <script lang="ts">
   import type { PanelData } from '../data/data';
   import type { PanelJson } from '../model/grafana';
-  import { shareOf, singlesOf, type Single } from '../data/values';
+  import { fractionOf, statValuesOf, type StatValue } from '../data/values';
 
   let { data, panel }: { data: PanelData; panel: PanelJson } = $props();
 
-  const SHOWN = 200;
-  /** A chart of bars has one for each row of its table. */
-  const singles = $derived.by((): Single[] => {
-    if (panel.type !== 'barchart') return singlesOf(data.frames, panel);
-    return singlesOf(data.frames, {
+  const BARS_MAX = 200;
+  /** A bar chart has one bar for each row of its table. */
+  const statValues = $derived.by((): StatValue[] => {
+    if (panel.type !== 'barchart') return statValuesOf(data.frames, panel);
+    return statValuesOf(data.frames, {
       ...panel,
       options: { ...panel.options, reduceOptions: { values: true } },
     });
@@ -18,14 +18,16 @@
 </script>
 
 <ul>
-  {#each singles.slice(0, SHOWN) as single, index (index)}
+  {#each statValues.slice(0, BARS_MAX) as stat, index (index)}
     <li>
-      <span class="title" title={single.title}>{single.title}</span>
+      <span class="title" title={stat.title}>{stat.title}</span>
       <span class="bar">
-        <i style:width="{shareOf(single, singles) * 100}%" style:background={single.colour ?? 'var(--accent)'}
+        <i
+          style:width="{fractionOf(stat, statValues) * 100}%"
+          style:background={stat.colour ?? 'var(--accent)'}
         ></i>
       </span>
-      <b>{single.text}</b>
+      <b>{stat.text}</b>
     </li>
   {/each}
 </ul>

@@ -1,29 +1,29 @@
-<!-- Where values lie between their least and their most. -->
+<!-- Gauge panel: shows each value between its minimum and maximum. -->
 <script lang="ts">
   import type { PanelData } from '../data/data';
   import type { PanelJson } from '../model/grafana';
-  import { shareOf, singlesOf } from '../data/values';
+  import { fractionOf, statValuesOf } from '../data/values';
 
   let { data, panel }: { data: PanelData; panel: PanelJson } = $props();
 
-  const SHOWN = 24;
-  const singles = $derived(singlesOf(data.frames, panel));
-  const LENGTH = Math.PI * 40;
+  const GAUGES_MAX = 24;
+  const statValues = $derived(statValuesOf(data.frames, panel));
+  const ARC_LENGTH = Math.PI * 40;
 </script>
 
 <div class="gauges">
-  {#each singles.slice(0, SHOWN) as single, index (index)}
+  {#each statValues.slice(0, GAUGES_MAX) as stat, index (index)}
     <div class="gauge">
-      <svg viewBox="0 0 100 56" role="img" aria-label="{single.title}: {single.text}">
+      <svg viewBox="0 0 100 56" role="img" aria-label="{stat.title}: {stat.text}">
         <path class="whole" d="M 10 52 A 40 40 0 0 1 90 52" />
         <path
           d="M 10 52 A 40 40 0 0 1 90 52"
-          stroke={single.colour ?? 'var(--accent)'}
-          stroke-dasharray="{shareOf(single, singles) * LENGTH} {LENGTH}"
+          stroke={stat.colour ?? 'var(--accent)'}
+          stroke-dasharray="{fractionOf(stat, statValues) * ARC_LENGTH} {ARC_LENGTH}"
         />
-        <text x="50" y="50" text-anchor="middle">{single.text}</text>
+        <text x="50" y="50" text-anchor="middle">{stat.text}</text>
       </svg>
-      {#if singles.length > 1}<span class="quiet">{single.title}</span>{/if}
+      {#if statValues.length > 1}<span class="quiet">{stat.title}</span>{/if}
     </div>
   {/each}
 </div>

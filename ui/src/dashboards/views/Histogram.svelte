@@ -1,7 +1,7 @@
-<!-- How often values of which size occurred. -->
+<!-- Histogram panel: shows the distribution of values. -->
 <script lang="ts">
-  import { digits, formatValue } from '../../charts/units';
-  import { heatOfValues, type PanelData } from '../data/data';
+  import { formatNumber, formatValue } from '../../charts/units';
+  import { heatmapFromValues, type PanelData } from '../data/data';
   import { asObject, type PanelJson } from '../model/grafana';
 
   let { data, panel }: { data: PanelData; panel: PanelJson } = $props();
@@ -10,20 +10,22 @@
     const values = data.frames.flatMap(({ fields }) =>
       fields.filter(({ kind }) => kind === 'number').flatMap(({ values }) => values as (number | null)[]),
     );
-    const { bounds, counts } = heatOfValues(
+    const { bounds, counts } = heatmapFromValues(
       [0],
       values.map((value) => [value]),
     );
     return bounds.map((bound, index) => ({ bound, count: counts[index]?.[0] ?? 0 }));
   });
-  const most = $derived(Math.max(1, ...bars.map(({ count }) => count)));
+  const countMax = $derived(Math.max(1, ...bars.map(({ count }) => count)));
   const unit = $derived(String(asObject(panel.fieldConfig?.defaults).unit ?? ''));
 </script>
 
 <ul>
   {#each bars as { bound, count } (bound)}
-    {const words = $derived(`up to ${formatValue(bound, unit)}: ${digits(count)}`)}
-    <li title={words}><i style:height="{(count / most) * 100}%"></i><span class="hidden">{words}</span></li>
+    {const description = $derived(`up to ${formatValue(bound, unit)}: ${formatNumber(count)}`)}
+    <li title={description}>
+      <i style:height="{(count / countMax) * 100}%"></i><span class="hidden">{description}</span>
+    </li>
   {/each}
 </ul>
 <div class="row spread quiet ends">

@@ -1,45 +1,45 @@
-<!-- Parts of a whole. The list has their numbers. -->
+<!-- Pie chart panel, with a legend that lists the values. -->
 <script lang="ts">
   import { colourOf } from '../../charts/colours';
   import type { PanelData } from '../data/data';
   import { fixedColour } from '../data/fields';
   import type { PanelJson } from '../model/grafana';
-  import { singlesOf } from '../data/values';
+  import { statValuesOf } from '../data/values';
 
   let { data, panel }: { data: PanelData; panel: PanelJson } = $props();
 
-  const LENGTH = 2 * Math.PI * 34;
-  const singles = $derived(
-    singlesOf(data.frames, panel).filter(({ number }) => number !== null && number > 0),
+  const CIRCUMFERENCE = 2 * Math.PI * 34;
+  const statValues = $derived(
+    statValuesOf(data.frames, panel).filter(({ number }) => number !== null && number > 0),
   );
-  const whole = $derived(singles.reduce((sum, { number }) => sum + (number ?? 0), 0));
-  const parts = $derived.by(() => {
-    let at = 0;
-    return singles.map((single, index) => {
-      const share = (single.number ?? 0) / whole;
-      const part = { ...single, share, at, colour: fixedColour(single.field) ?? colourOf(index) };
-      at += share;
-      return part;
+  const total = $derived(statValues.reduce((sum, { number }) => sum + (number ?? 0), 0));
+  const slices = $derived.by(() => {
+    let offset = 0;
+    return statValues.map((stat, index) => {
+      const share = (stat.number ?? 0) / total;
+      const slice = { ...stat, share, offset, colour: fixedColour(stat.field) ?? colourOf(index) };
+      offset += share;
+      return slice;
     });
   });
 </script>
 
 <div class="pie">
-  <svg viewBox="0 0 100 100" role="img" aria-label="{parts.length} parts of a whole">
-    {#each parts as { share, at, colour }, index (index)}
+  <svg viewBox="0 0 100 100" role="img" aria-label="{slices.length} parts of a whole">
+    {#each slices as { share, offset, colour }, index (index)}
       <circle
         cx="50"
         cy="50"
         r="34"
         stroke={colour}
-        stroke-dasharray="{Math.max(0, share * LENGTH - 0.8)} {LENGTH}"
-        stroke-dashoffset={-at * LENGTH}
+        stroke-dasharray="{Math.max(0, share * CIRCUMFERENCE - 0.8)} {CIRCUMFERENCE}"
+        stroke-dashoffset={-offset * CIRCUMFERENCE}
         transform="rotate(-90 50 50)"
       />
     {/each}
   </svg>
   <ul>
-    {#each parts as { title, text, share, colour }, index (index)}
+    {#each slices as { title, text, share, colour }, index (index)}
       <li>
         <i style:background={colour}></i><span>{title}</span><b>{text}</b><span class="quiet">
           {(share * 100).toFixed(0)} %

@@ -1,23 +1,23 @@
-<!-- Large values, each with what it was before. -->
+<!-- Stat panel: large values, each with a sparkline. -->
 <script lang="ts">
   import { asObject, type PanelJson } from '../model/grafana';
   import type { PanelData } from '../data/data';
-  import { singlesOf, type Single } from '../data/values';
+  import { statValuesOf, type StatValue } from '../data/values';
 
   let { data, panel }: { data: PanelData; panel: PanelJson } = $props();
 
-  const SHOWN = 60;
+  const STATS_MAX = 60;
   const options = $derived(asObject(panel.options));
-  const singles = $derived(singlesOf(data.frames, panel));
+  const statValues = $derived(statValuesOf(data.frames, panel));
   const isFilled = $derived(options.colorMode === 'background' || options.colorMode === 'background_solid');
   const hasTitles = $derived(
-    singles.length > 1
+    statValues.length > 1
       ? options.textMode !== 'value'
       : ['name', 'value_and_name'].includes(String(options.textMode)),
   );
 
-  /** A line below the value, 100 wide and 30 high. */
-  function sparkline({ field }: Single): string {
+  /** Returns the points of a sparkline for a 100 by 30 view box. */
+  function sparkline({ field }: StatValue): string {
     const numbers = field.values.filter(
       (value): value is number => typeof value === 'number' && Number.isFinite(value),
     );
@@ -31,11 +31,11 @@
 </script>
 
 <div class="stats">
-  {#each singles.slice(0, SHOWN) as single, index (index)}
-    {const line = $derived(sparkline(single))}
-    <div class={['stat', { filled: isFilled && single.colour }]} style:--own={single.colour}>
-      {#if hasTitles}<span class="title">{single.title}</span>{/if}
-      {#if options.textMode !== 'name'}<b>{single.text}</b>{/if}
+  {#each statValues.slice(0, STATS_MAX) as stat, index (index)}
+    {const line = $derived(sparkline(stat))}
+    <div class={['stat', { filled: isFilled && stat.colour }]} style:--own={stat.colour}>
+      {#if hasTitles}<span class="title">{stat.title}</span>{/if}
+      {#if options.textMode !== 'name'}<b>{stat.text}</b>{/if}
       {#if line}
         <svg viewBox="0 0 100 30" preserveAspectRatio="none" aria-hidden="true">
           <polyline points={line} />

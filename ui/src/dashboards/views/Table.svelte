@@ -1,18 +1,18 @@
-<!-- Frames as tables, to sort by a click on a head. -->
+<!-- Table panel. Clicking a column header sorts the rows. -->
 <script lang="ts">
   import type { PanelData } from '../data/data';
-  import { customOf, show } from '../data/fields';
+  import { customOf, displayValue } from '../data/fields';
   import { type Field, type Frame, lengthOf, titleOf } from '../data/frames';
   import { asList, asObject, type PanelJson } from '../model/grafana';
-  import { interpolate, type Values } from '../model/variables';
+  import { interpolate, type VariableValues } from '../model/variables';
 
-  let { data, panel, values }: { data: PanelData; panel: PanelJson; values: Values } = $props();
+  let { data, panel, values }: { data: PanelData; panel: PanelJson; values: VariableValues } = $props();
 
   const ROWS_MAX = 500;
-  let order = $state.raw<{ column: number; isDown: boolean }>();
-  let chosen = $state(0);
+  let order = $state.raw<{ column: number; isDescending: boolean }>();
+  let selected = $state(0);
 
-  /** Series that are no table yet become one: a row for each, with its last value. */
+  /** Time series frames are combined into one table, with the last value of each series. */
   const tables = $derived.by((): Frame[] => {
     const { frames } = data;
     if (frames.length < 2 || frames.some(({ fields }) => fields.some(({ kind }) => kind === 'text')))
@@ -28,34 +28,34 @@
     };
     return [{ refId: 'last', fields: [names, last] }];
   });
-  const frame = $derived(tables[Math.min(chosen, tables.length - 1)]);
+  const frame = $derived(tables[Math.min(selected, tables.length - 1)]);
   const fields = $derived(
     frame?.fields.filter((field) => !customOf(field).hidden && !asObject(customOf(field).hideFrom).viz) ?? [],
   );
-  const initial = $derived.by(() => {
+  const defaultOrder = $derived.by(() => {
     const [first] = asList(asObject(panel.options).sortBy as { displayName: string; desc?: boolean }[]);
     const column = fields.findIndex((field) => titleOf(field) === first?.displayName);
-    return column >= 0 ? { column, isDown: Boolean(first?.desc) } : undefined;
+    return column >= 0 ? { column, isDescending: Boolean(first?.desc) } : undefined;
   });
   const rows = $derived.by(() => {
     const all = Array.from({ length: frame ? lengthOf(frame) : 0 }, (_, row) => row);
-    const by = order ?? initial;
-    const field = by && fields[by.column];
+    const sort = order ?? defaultOrder;
+    const field = sort && fields[sort.column];
     if (!field) return all;
     const compare = (a: unknown, b: unknown) =>
       typeof a === 'number' && typeof b === 'number'
         ? a - b
         : String(a ?? '').localeCompare(String(b ?? ''), 'en', { numeric: true });
-    all.sort((a, b) => compare(field.values[a], field.values[b]) * (by.isDown ? -1 : 1));
+    all.sort((a, b) => compare(field.values[a], field.values[b]) * (sort.isDescending ? -1 : 1));
     return all;
   });
-  /** Such as `color-text` and `color-background`. */
+  /** Returns the cell display mode, such as `color-text` or `color-background`. */
   const modeOf = (field: Field) => {
     const { cellOptions, displayMode } = customOf(field);
     return String(asObject(cellOptions).type ?? displayMode ?? '');
   };
 
-  /** The link of a cell, with the values of its row. */
+  /** Returns the data link of a cell, with the values of its row filled in. */
   function linkOf(field: Field, row: number): string | undefined {
     const [link] = asList(field.config?.links as { url?: string }[]);
     if (!link?.url || !frame) return undefined;
@@ -71,31 +71,32 @@
       )
       .replace(/\$\{__url_time_range\}|\$\{__all_variables\}/g, '');
     const url = interpolate(text, values, 'queryparam');
-    const board = /^\/?d\/([^/?]+)(?:\/[^?]*)?\??(.*)$/.exec(url);
-    if (board) return `#/dashboards/${board[1]}?${board[2]}`;
+    const dashboard = /^\/?d\/([^/?]+)(?:\/[^?]*)?\??(.*)$/.exec(url);
+    if (dashboard) return `#/dashboards/${dashboard[1]}?${dashboard[2]}`;
     return /^https?:\/\//.test(url) ? url : undefined;
   }
 </script>
 
 {#if tables.length > 1}
-  <select bind:value={chosen} aria-label="Table">
+  <select bind:value={selected} aria-label="Table">
     {#each tables as { refId }, index (index)}<option value={index}>{refId}</option>{/each}
   </select>
 {/if}
-<!-- svelte-ignore a11y_no_noninteractive_tabindex (what scrolls must be reached by keyboard) -->
+<!-- svelte-ignore a11y_no_noninteractive_tabindex (scrollable regions must be reachable by keyboard) -->
 <div class="frame" tabindex="0" role="group" aria-label={panel.title || 'Table'}>
   <table>
     <thead>
       <tr>
         {#each fields as field, column (column)}
-          {const by = $derived(order ?? initial)}
+          {const sort = $derived(order ?? defaultOrder)}
           <th
             class={{ number: field.kind === 'number' }}
-            aria-sort={by?.column === column ? (by.isDown ? 'descending' : 'ascending') : undefined}
+            aria-sort={sort?.column === column ? (sort.isDescending ? 'descending' : 'ascending') : undefined}
           >
             <button
               class="plain small"
-              onclick={() => (order = { column, isDown: by?.column === column && !by.isDown })}
+              onclick={() =>
+                (order = { column, isDescending: sort?.column === column && !sort.isDescending })}
             >
               {titleOf(field)}
             </button>
@@ -107,19 +108,19 @@
       {#each rows.slice(0, ROWS_MAX) as row (row)}
         <tr>
           {#each fields as field, column (column)}
-            {const shown = $derived(show(field.values[row] ?? null, field))}
+            {const display = $derived(displayValue(field.values[row] ?? null, field))}
             {const href = $derived(linkOf(field, row))}
             <td
               class={[
                 {
                   number: field.kind === 'number',
-                  filled: modeOf(field).startsWith('color-background') && shown.colour,
-                  coloured: modeOf(field).startsWith('color-') && shown.colour,
+                  filled: modeOf(field).startsWith('color-background') && display.colour,
+                  coloured: modeOf(field).startsWith('color-') && display.colour,
                 },
               ]}
-              style:--own={shown.colour}
+              style:--own={display.colour}
             >
-              {#if href}<a {href}>{shown.text}</a>{:else}{shown.text}{/if}
+              {#if href}<a {href}>{display.text}</a>{:else}{display.text}{/if}
             </td>
           {/each}
         </tr>

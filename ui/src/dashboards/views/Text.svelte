@@ -1,9 +1,9 @@
-<!-- Text as its author wrote it, without scripts, styles and pictures from elsewhere. -->
+<!-- Text panel. Scripts, styles and images are removed from its HTML. -->
 <script lang="ts">
   import { asObject, type PanelJson } from '../model/grafana';
-  import { interpolate, type Values } from '../model/variables';
+  import { interpolate, type VariableValues } from '../model/variables';
 
-  let { panel, values }: { panel: PanelJson; values: Values } = $props();
+  let { panel, values }: { panel: PanelJson; values: VariableValues } = $props();
 
   const options = $derived({ content: panel.content, mode: panel.mode, ...asObject(panel.options) });
   const text = $derived(interpolate(String(options.content ?? ''), values, 'text'));
@@ -22,7 +22,7 @@
 {#if options.mode === 'code'}
   <pre class="text">{text}</pre>
 {:else}
-  <!-- eslint-disable-next-line svelte/no-at-html-tags (what could do harm is removed) -->
+  <!-- eslint-disable-next-line svelte/no-at-html-tags (the HTML is sanitised) -->
   <div class="text">{#await html}{text}{:then html}{@html html}{/await}</div>
 {/if}
 
